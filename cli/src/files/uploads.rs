@@ -1,8 +1,9 @@
-//! `hay upload`: lists, resumes and aborts resumable uploads.
+//! `hay upload`: lists, resumes and aborts unfinished uploads.
 
 use std::path::Path;
 use std::sync::Arc;
 
+use hay_api::UploadKind;
 use hay_command::{CommandError, Context, Exit, Progress};
 use hay_common::text::escape_controls;
 use hay_common::units::format_bytes;
@@ -70,9 +71,15 @@ pub async fn list(path: &str, all: bool, context: Context) -> Result<Exit, Comma
     })
     .await?;
     print(context.out, &json!({ "uploads": uploads }), |_| {
-        table_of(["PATH", "SIZE", "RECEIVED", "STARTED", "BY", "EXPIRES", "ID"], &uploads, |upload| {
+        table_of(["PATH", "KIND", "SIZE", "RECEIVED", "STARTED", "BY", "EXPIRES", "ID"], &uploads, |upload| {
+            let kind = match upload.kind {
+                UploadKind::Resumable => "resumable",
+                UploadKind::Multipart => "multipart",
+                UploadKind::Request => "request",
+            };
             [
                 text(&upload.path),
+                kind.to_owned(),
                 optional_size(upload.total_size),
                 format_bytes(upload.received_bytes),
                 optional(upload.started_at.as_ref()),

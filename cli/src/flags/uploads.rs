@@ -12,16 +12,19 @@ pub enum UploadCommand {
 Examples:
   hay upload list
   hay upload list /tenant:acme/             uploads to another tenant's tree
-  hay upload list --all                     uploads by all callers
+  hay upload list --all                     uploads by all callers, also through S3
   hay upload list --json | jq -r '.uploads[].upload_id'
 
 Data already received counts against the quota. An upload expires after a week without new data, unless
-it was started with a different lifetime.")]
+it was started with a different lifetime.
+
+With --all, the list also has S3's multipart uploads, and the data of single requests such as a PUT. These can
+only be aborted. A request is either still running, or was interrupted by a crash and expires after a day.")]
     List {
         /// Any path in the destination tree
         #[arg(default_value = "/")]
         path: String,
-        /// List uploads by all callers, e.g. to abort them (tenant keys and managers only)
+        /// List uploads of every kind by all callers, e.g. to abort them (tenant keys and managers only)
         #[arg(long)]
         all: bool,
     },

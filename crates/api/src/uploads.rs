@@ -43,10 +43,23 @@ pub struct StartedUpload {
     pub chunk_count: Option<u64>,
 }
 
+/// How an upload's data arrives. The upload routes can abort every kind, but continue only a resumable upload.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum UploadKind {
+    /// In numbered chunks, by tus, or by the IETF's draft.
+    Resumable,
+    /// By S3's multipart requests.
+    Multipart,
+    /// In one request, such as a PUT, that is still running or was interrupted by a crash. Its `path` is empty.
+    Request,
+}
+
 /// The state of an upload.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Upload {
     pub upload_id: String,
+    pub kind: UploadKind,
     pub path: String,
     pub complete: bool,
     /// The file's ETag, once the upload is complete.

@@ -19,6 +19,7 @@ use crate::presigned::PresignedEvent;
 use crate::principals::IssuedSession;
 use crate::review::ReviewChange;
 use crate::s3::{S3Command, Written};
+use crate::scope::TokenEvent;
 use crate::shares::{ImportProgress, SecretHash, Sharing};
 use crate::tenants::Administer;
 use crate::undo::{Undo, UndoProgress};
@@ -106,6 +107,8 @@ pub enum Action {
     Append(PutFile, Box<Extension>),
     /// Like [`Action::Append`], with the bytes of the last chunk included in the command.
     AppendStaged(PutStaged, Box<Extension>),
+    /// Like [`Action::Presigned`], for a narrow token.
+    NarrowToken(TokenEvent),
 }
 
 impl Action {
@@ -133,6 +136,7 @@ impl Action {
             | Self::Sharing(_)
             | Self::S3(_)
             | Self::Presigned(_)
+            | Self::NarrowToken(_)
             | Self::Undo(_)
             | Self::UpdateMetadata(_)
             | Self::CreatePublicLink { .. }
@@ -185,7 +189,9 @@ impl Action {
                 ..
             })) => std::slice::from_ref(chunk),
             Self::ReplaceCopy(chunk) => std::slice::from_ref(chunk),
-            Self::AddReferences(request) | Self::AddCreditedReferences { request, .. } => &request.chunks,
+            Self::AddReferences(request)
+            | Self::AddCreditedReferences { request, .. }
+            | Self::Upload(UploadOp::AddReferences { request, .. }) => &request.chunks,
             Self::Upload(UploadOp::AddChunks(AddChunks { chunks: ChunkSource::Inline(chunks), .. })) => {
                 chunks
             }

@@ -44,6 +44,7 @@ pub(crate) fn check_upload(op: &mut UploadOp) -> Result<(), Failure> {
         UploadOp::AddChunks(AddChunks { chunks: ChunkSource::Inline(chunks), .. }) => {
             drop_copies_outside_volumes(chunks);
         }
+        UploadOp::AddReferences { request, .. } => drop_copies_outside_volumes(&mut request.chunks),
         UploadOp::CompleteRechunked(complete) if complete.content == NewContent::Empty => {
             let text = "a rechunked upload has no content; complete an empty upload without rechunking";
             return Err(Failure::new(ErrorCode::InvalidArgument, text));

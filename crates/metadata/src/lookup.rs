@@ -124,6 +124,8 @@ pub struct IncomingBytes {
     pub bytes: u64,
     /// Whether the bytes may be the whole file, and so replace the existing file in one commit.
     pub replaces: bool,
+    /// Whether the bytes go into a resumable upload, which may borrow the quota of the existing file.
+    pub may_borrow: bool,
 }
 
 /// Which of the requested contents a tenant owns.

@@ -8,7 +8,7 @@ use hay_common::ids::{ContentHash, ManifestId, PrincipalId, UploadId};
 use hay_common::model::Chunk;
 use serde::{Deserialize, Serialize};
 
-use crate::files::{Attributes, ChunkRef, NewContent, Put, PutFile};
+use crate::files::{AddReferences, Attributes, ChunkRef, NewContent, Put, PutFile};
 
 /// An operation on an upload.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,6 +37,10 @@ pub enum UploadOp {
     CompleteRechunked(CompleteRechunked),
     /// Removes the stored result of a completed upload. Its file stays.
     Forget { upload: UploadId },
+    /// Adds chunks to the manifest of a piece that is still arriving. They may borrow quota, like the upload's own.
+    AddReferences { upload: UploadId, request: AddReferences },
+    /// Aborts an upload that is not a resumable one. Requires managing the tree.
+    AbortOther(OtherUploadId),
 }
 
 /// Starts an upload.
@@ -185,6 +189,26 @@ pub struct Upload {
     pub progress: UploadProgress,
     /// The principal that started the upload.
     pub started_by: PrincipalId,
+}
+
+/// Identifies an [`OtherUpload`] within its tree.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum OtherUploadId {
+    /// An S3 multipart upload, by the part of its row's key that follows the tenant.
+    Multipart(Vec<u8>),
+    /// The data of one request, such as a PUT, that is still running or whose gateway has crashed.
+    Request(ManifestId),
+}
+
+/// An upload that counts against the quota, but is not a resumable one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OtherUpload {
+    pub id: OtherUploadId,
+    /// Unknown for a request, as is the start.
+    pub path: Option<String>,
+    pub bytes: u64,
+    pub started_ms: Option<u64>,
+    pub expires_ms: u64,
 }
 
 /// The state of an upload.

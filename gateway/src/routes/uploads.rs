@@ -17,6 +17,7 @@ use hay_common::model::Chunk;
 use http::{HeaderValue, StatusCode};
 
 use super::call::Call;
+use super::other_uploads::{self, OtherHandle};
 use super::table::{HttpRequest, Operation, serve, serve_custom, serve_raw};
 use super::tree;
 use crate::app::App;
@@ -165,6 +166,7 @@ async fn chunk(
 fn upload_json(handle: &UploadHandle, upload: &Upload) -> api::Upload {
     api::Upload {
         upload_id: handle.name(),
+        kind: api::UploadKind::Resumable,
         path: UploadNote::parse(&upload.client_metadata).path,
         complete: false,
         etag: None,
@@ -204,6 +206,7 @@ async fn show(call: Call<'_>) -> Result<Reply, HttpError> {
             let size = put.as_ref().map(|entry| entry.size);
             api::Upload {
                 upload_id: handle.name(),
+                kind: api::UploadKind::Resumable,
                 path: UploadNote::parse(&client_metadata).path,
                 complete: true,
                 etag: put.and_then(|entry| entry.content_hash).map(entity_tag),
@@ -280,6 +283,8 @@ async fn finish(call: Call<'_>) -> Result<Reply, HttpError> {
     if md5.is_some() && expected.is_none() {
         return Err(invalid_argument("`md5` requires `etag`, which ties it to the uploaded data").into());
     }
+    // The gateway does not verify a stated MD5, so it computes that of a narrow token's file itself.
+    let md5 = md5.filter(|_| caller.narrowing().is_none());
     let stated = expected.map(|hash| StatedDigests { hash, md5 });
     let client_metadata = match handle.find(app).await? {
         UploadStatus::Open(upload) => upload.client_metadata,
@@ -289,6 +294,9 @@ async fn finish(call: Call<'_>) -> Result<Reply, HttpError> {
 }
 
 async fn abort(call: Call<'_>) -> Result<(), HttpError> {
+    if let Some(other) = OtherHandle::parse(call.caller, call.name) {
+        return Ok(other.abort(call.app).await?);
+    }
     let handle = UploadHandle::authenticate_and_parse(call.app, call.caller, call.name).await?;
     handle.abort(call.app).await?;
     Ok(())
@@ -298,14 +306,24 @@ async fn list(call: Call<'_>) -> Result<api::UploadPage, HttpError> {
     let Call { app, caller, .. } = call;
     let limit = call.query.number(api::LIMIT);
     let after = call.query.non_empty(api::AFTER);
-    let after = after.map(|after| UploadHandle::parse(caller, after)).transpose();
+    let all = call.query.flag(api::ALL_CALLERS);
+    let last_other = after.filter(|_| all).and_then(|after| OtherHandle::parse(caller, after));
+    let after =
+        after.filter(|_| last_other.is_none()).map(|after| UploadHandle::parse(caller, after)).transpose();
     let invalid_cursor = || invalid_argument("`after` must be the `next` of the previous page");
     let after = after.map_err(|_| invalid_cursor())?;
-    let all = call.query.flag(api::ALL_CALLERS);
-    let caller = match call.query.optional(api::PATH) {
-        Some(path) => tree::open(app, caller, TreePath::parse_unencoded(path)?).await?.1,
-        None => caller,
+    let (tree_prefix, caller) = match call.query.optional(api::PATH) {
+        Some(path) => {
+            let (path, caller) = tree::open(app, caller, TreePath::parse_unencoded(path)?).await?;
+            (path.tree_prefix(), caller)
+        }
+        None => (String::new(), caller),
     };
+    if let Some(last) = last_other {
+        return Ok(
+            other_uploads::continue_page(app, caller, &tree_prefix, Vec::new(), Some(last.id), limit).await?
+        );
+    }
     let (uploads, has_more) = if all {
         let after = after
             .map(|last| last.started_by.map(|by| (by, last.id)).ok_or_else(invalid_cursor))
@@ -323,6 +341,9 @@ async fn list(call: Call<'_>) -> Result<api::UploadPage, HttpError> {
     };
     let next = uploads.last().filter(|_| has_more).map(|last| handle(last).name());
     let uploads = uploads.iter().map(|upload| upload_json(&handle(upload), upload)).collect();
+    if all && !has_more {
+        return Ok(other_uploads::continue_page(app, caller, &tree_prefix, uploads, None, limit).await?);
+    }
     Ok(api::UploadPage { uploads, next })
 }
 

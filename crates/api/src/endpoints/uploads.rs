@@ -14,7 +14,8 @@ pub const EXPECTED_ETAG: Parameter =
     Parameter::text("etag", "The expected ETag. On a mismatch, the file is not published.");
 pub const MD5: Parameter =
     Parameter::text("md5", "The file's hexadecimal MD5, which becomes its ETag in S3. Requires `etag`.");
-pub const ALL_CALLERS: Parameter = Parameter::flag("all", "Lists all callers' uploads (managers only).");
+pub const ALL_CALLERS: Parameter =
+    Parameter::flag("all", "Lists all callers' uploads, also those that are not resumable (managers only).");
 
 const TUS_RESUMABLE: Parameter = Parameter::text("Tus-Resumable", "`1.0.0`.").required();
 const UPLOAD_OFFSET: Parameter =
@@ -25,6 +26,7 @@ const UPLOAD_COMPLETE: Parameter =
 
 pub static BEGIN_UPLOAD: Endpoint<StartUploadRequest, StartedUpload> =
     Endpoint::post("/api/nfs/upload/init", "beginUpload", AccessLevel::Editor)
+        .narrow(NarrowAccess::WRITERS)
         .summary("Starts an upload in numbered chunks, which may be sent in any order and in parallel.")
         .status(201)
         .headers(&[
@@ -50,6 +52,7 @@ pub static BEGIN_UPLOAD: Endpoint<StartUploadRequest, StartedUpload> =
 
 pub static WRITE_CHUNK: Endpoint<Binary, ()> =
     Endpoint::put("/api/nfs/upload/{id}/chunk/{number}", "writeChunk", AccessLevel::Editor)
+        .narrow(NarrowAccess::WRITERS)
         .summary("Stores one chunk of an upload. Numbers start at 0. Resending a chunk replaces it.")
         .binary_body("application/octet-stream")
         .headers(&[
@@ -73,18 +76,21 @@ pub static WRITE_CHUNK: Endpoint<Binary, ()> =
 
 pub static GET_UPLOAD: Endpoint<(), Upload> =
     Endpoint::get("/api/nfs/upload/{id}", "getUpload", AccessLevel::Editor)
+        .narrow(NarrowAccess::WRITERS)
         .summary("Returns an upload's progress and the chunks received.")
         .query(&[AFTER_CHUNK.describe("The previous response's `next`, to list further ranges.")])
         .errors(&[NotFound]);
 
 pub static LIST_CHUNKS: Endpoint<(), UploadChunkPage> =
     Endpoint::get("/api/nfs/upload/{id}/chunks", "listChunks", AccessLevel::Editor)
+        .narrow(NarrowAccess::WRITERS)
         .summary("Lists the received chunks in order, with their SHA-256.")
         .query(&[AFTER_CHUNK, LIMIT])
         .errors(&[NotFound, UploadConflict]);
 
 pub static COMPLETE_UPLOAD: Endpoint<(), Entry> =
     Endpoint::post("/api/nfs/upload/{id}/complete", "completeUpload", AccessLevel::Editor)
+        .narrow(NarrowAccess::WRITERS)
         .summary("Completes an upload and publishes the file. A retry returns the same response.")
         .other_responses(&[(201, BodyType::of::<Entry>())])
         .query(&[EXPECTED_ETAG, MD5])
@@ -103,6 +109,7 @@ pub static COMPLETE_UPLOAD: Endpoint<(), Entry> =
 
 pub static ABORT_UPLOAD: Endpoint<(), ()> =
     Endpoint::delete("/api/nfs/upload/{id}", "abortUpload", AccessLevel::Editor)
+        .narrow(NarrowAccess::WRITERS)
         .summary("Aborts an upload and discards its chunks.")
         .errors(&[NotFound, UploadConflict]);
 
@@ -121,9 +128,11 @@ pub static LIST_UPLOADS: Endpoint<(), UploadPage> =
 
 pub static TUS_OPTIONS: Endpoint<(), ()> =
     Endpoint::options("/api/tus", "tusOptions", AccessLevel::Authenticated)
+        .narrow(NarrowAccess::WRITERS)
         .summary("Returns the supported tus version and extensions.");
 
 pub static TUS_CREATE: Endpoint<Binary, ()> = Endpoint::post("/api/tus", "tusCreate", AccessLevel::Editor)
+    .narrow(NarrowAccess::WRITERS)
     .summary("Starts a tus upload. `filename` or `path` in `Upload-Metadata` gives the destination.")
     .binary_body(TUS_MEDIA_TYPE)
     .status(201)
@@ -137,6 +146,7 @@ pub static TUS_CREATE: Endpoint<Binary, ()> = Endpoint::post("/api/tus", "tusCre
     .errors(&[NotFound, PreconditionFailed, TooLarge, QuotaExceeded]);
 
 pub static TUS_OFFSET: Endpoint<(), ()> = Endpoint::head("/api/tus/{id}", "tusOffset", AccessLevel::Editor)
+    .narrow(NarrowAccess::WRITERS)
     .summary("Returns an upload's current offset in `Upload-Offset`.")
     .status(200)
     .headers(&[TUS_RESUMABLE])
@@ -144,6 +154,7 @@ pub static TUS_OFFSET: Endpoint<(), ()> = Endpoint::head("/api/tus/{id}", "tusOf
 
 pub static TUS_APPEND: Endpoint<Binary, ()> =
     Endpoint::patch("/api/tus/{id}", "tusAppend", AccessLevel::Editor)
+        .narrow(NarrowAccess::WRITERS)
         .summary("Appends to an upload. The file is published when its last byte arrives.")
         .binary_body(TUS_MEDIA_TYPE)
         .headers(&[
@@ -155,6 +166,7 @@ pub static TUS_APPEND: Endpoint<Binary, ()> =
 
 pub static TUS_OVERRIDE: Endpoint<Binary, ()> =
     Endpoint::post("/api/tus/{id}", "tusOverride", AccessLevel::Editor)
+        .narrow(NarrowAccess::WRITERS)
         .summary("Performs another tus request, for clients that cannot send its method.")
         .binary_body(TUS_MEDIA_TYPE)
         .headers(&[
@@ -165,6 +177,7 @@ pub static TUS_OVERRIDE: Endpoint<Binary, ()> =
 
 pub static TUS_TERMINATE: Endpoint<(), ()> =
     Endpoint::delete("/api/tus/{id}", "tusTerminate", AccessLevel::Editor)
+        .narrow(NarrowAccess::WRITERS)
         .summary("Terminates an upload. The file of a finished upload stays.")
         .headers(&[TUS_RESUMABLE])
         .errors(&[NotFound]);

@@ -80,7 +80,9 @@ pub fn add_action_keys(action: &Action, tenant: TenantId, out: &mut Vec<Key>) {
                 }
             }
         }
-        Action::AddReferences(add) | Action::AddCreditedReferences { request: add, .. } => {
+        Action::AddReferences(add)
+        | Action::AddCreditedReferences { request: add, .. }
+        | Action::Upload(UploadOp::AddReferences { request: add, .. }) => {
             out.push(keys::manifest(tenant, add.manifest));
             add.chunks.iter().for_each(|chunk| add_chunk_key(chunk, tenant, out));
         }

@@ -103,7 +103,8 @@ pub(crate) fn add_credited(
         };
     let chunks: Vec<Chunk> = request.chunks.iter().map(|c| c.chunk).collect();
     let row = RefsRow { offset: request.first_offset, chunks };
-    let (chunks, bytes) = if is_new_batch(context, tenant, request, end_chunk, &row)? {
+    let is_new = is_new_batch(context, tenant, request, end_chunk, &row)?;
+    let (chunks, bytes) = if is_new {
         for chunk in &request.chunks {
             min_encryption = match origin {
                 None => min_encryption.min(references::add_reference(context, tenant, chunk)?),
@@ -119,7 +120,6 @@ pub(crate) fn add_credited(
         context.batch.put(keys::refs(tenant, id, request.first_number), &row);
         context.update_usage(tenant, |u| u.uploading_bytes += added_bytes)?;
         duplicates::count(context, tenant, id.as_bytes(), bytes_before + added_bytes, &usage_before)?;
-        quota::enforce(context, tenant, &usage_before)?;
         (chunks_before + count as u32, bytes_before + added_bytes)
     } else {
         (chunks_before, bytes_before)
@@ -129,6 +129,9 @@ pub(crate) fn add_credited(
     let source_share = origin.and_then(|origin| origin.source_share);
     context.batch.put(keys::manifest(tenant, id), &ManifestRow { state, source_share, min_encryption });
     context.batch.put(keys::manifest_expiry(expires_ms, tenant, id), &EmptyValue);
+    if is_new {
+        quota::enforce(context, tenant, &usage_before)?;
+    }
     Ok(())
 }
 

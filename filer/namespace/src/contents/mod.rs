@@ -13,6 +13,7 @@ pub mod fences;
 pub mod gc;
 pub(crate) mod imports;
 pub mod leaves;
+pub(crate) mod loans;
 pub mod losses;
 pub(crate) mod manifest;
 pub mod merge;

@@ -37,7 +37,7 @@ pub(crate) fn open(
     let counted = UploadUsage { uploads: 1, metadata_bytes };
     let before = quota::usage(context.batch, tenant)?;
     let after = UsageRow { open: before.open.plus(counted), ..before };
-    quota::check_bytes(&before, &after)?;
+    quota::check_bytes_with_loans(context.batch, tenant, &before, &after, None)?;
     if may_replace {
         check_replacing(&after)?;
     } else {

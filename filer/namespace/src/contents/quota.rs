@@ -7,10 +7,11 @@ use hay_common::limits::{CDC_CHUNK_BYTES_MIN, CHUNK_BYTES_MAX};
 use hay_metadata::tenants::Quota;
 
 use crate::command::Context;
+use crate::contents::loans::{self, Borrower, Lender};
 use crate::limits::{TENANT_BYTES_MAX, UPLOAD_METADATA_FREE_BYTES};
 use crate::rows::{OpResult, Rows, RowsError, read, refuse};
 use crate::schema::keys;
-use crate::schema::values::{EntryRow, UsageRow};
+use crate::schema::values::{EntryRow, TenantRow, UsageRow};
 
 /// First state-machine version that limits a tenant to [`TENANT_BYTES_MAX`]. Earlier versions allow
 /// `u64::MAX`.
@@ -19,6 +20,11 @@ const BYTES_BOUNDED_SINCE: u8 = 5;
 /// Returns a tenant's usage row.
 pub(crate) fn usage(rows: &dyn Rows, tenant: TenantId) -> Result<UsageRow, RowsError> {
     Ok(read(rows, &keys::usage(tenant))?.unwrap_or_default())
+}
+
+/// Whether the trash keeps deleted and replaced files, which then still count.
+pub(crate) fn has_trash(rows: &dyn Rows, tenant: TenantId) -> Result<bool, RowsError> {
+    Ok(read::<TenantRow>(rows, &keys::tenant(tenant))?.is_some_and(|row| row.trash_keep_ms.is_some()))
 }
 
 /// The bytes of files and of uploads in progress, as the quota counts them.
@@ -56,7 +62,7 @@ fn counted_bytes(usage: &UsageRow) -> u64 {
 }
 
 /// The number of files and directories.
-pub(super) fn entries(usage: &UsageRow) -> u64 {
+pub(crate) fn entries(usage: &UsageRow) -> u64 {
     usage.files.saturating_add(usage.directories)
 }
 
@@ -99,7 +105,7 @@ pub(crate) fn total_bytes_after(
 /// `quota_exceeded` if the command exceeds a hard limit.
 pub(crate) fn enforce(context: &Context<'_, '_>, tenant: TenantId, usage_before: &UsageRow) -> OpResult<()> {
     let usage_after = usage(context.batch, tenant)?;
-    check_hard_limits(usage_before, &usage_after)?;
+    check_hard_limits(context.batch, tenant, usage_before, &usage_after, None)?;
     let Quota { soft_bytes, soft_objects, .. } = usage_after.quota;
     let crossed = |max: Option<u64>, old, new| max.is_some_and(|max| old <= max && new > max);
     if crossed(soft_bytes, bytes(usage_before), bytes(&usage_after))
@@ -111,10 +117,32 @@ pub(crate) fn enforce(context: &Context<'_, '_>, tenant: TenantId, usage_before:
     Ok(())
 }
 
+/// Checks the completion of an upload that had a loan and `upload_bytes` of data. Its file is checked like a new
+/// write, because the old one may have stayed.
+///
+/// # Errors
+/// `quota_exceeded`.
+pub(crate) fn enforce_after_loan(
+    rows: &dyn Rows,
+    tenant: TenantId,
+    usage_before: &UsageRow,
+    upload_bytes: u64,
+) -> OpResult<()> {
+    let uploading_bytes = usage_before.uploading_bytes.saturating_sub(upload_bytes);
+    let without_upload = UsageRow { uploading_bytes, ..*usage_before };
+    check_bytes_with_loans(rows, tenant, &without_upload, &usage(rows, tenant)?, None)
+}
+
 /// Fails with `quota_exceeded` if the step from `usage_before` to `usage_after` increases usage beyond a hard
 /// limit.
-pub(crate) fn check_hard_limits(usage_before: &UsageRow, usage_after: &UsageRow) -> OpResult<()> {
-    check_bytes(usage_before, usage_after)?;
+pub(crate) fn check_hard_limits(
+    rows: &dyn Rows,
+    tenant: TenantId,
+    usage_before: &UsageRow,
+    usage_after: &UsageRow,
+    borrower: Option<Borrower<'_>>,
+) -> OpResult<()> {
+    check_bytes_with_loans(rows, tenant, usage_before, usage_after, borrower)?;
     check_objects(usage_before, usage_after)
 }
 
@@ -128,11 +156,27 @@ fn exceeded(
     max.filter(|max| measure(after) > *max && measure(after) > measure(before))
 }
 
-pub(super) fn check_bytes(before: &UsageRow, after: &UsageRow) -> OpResult<()> {
+/// Checks the limit on bytes, which does not count what uploads borrow.
+pub(super) fn check_bytes_with_loans(
+    rows: &dyn Rows,
+    tenant: TenantId,
+    before: &UsageRow,
+    after: &UsageRow,
+    borrower: Option<Borrower<'_>>,
+) -> OpResult<()> {
+    if let Some(max) = exceeded(after.quota.hard_bytes, counted_bytes, before, after)
+        && loans::cover(rows, tenant, Lender::Tenant, borrower, counted_bytes(after) - max)?
+    {
+        return Ok(());
+    }
+    check_bytes(before, after)
+}
+
+fn check_bytes(before: &UsageRow, after: &UsageRow) -> OpResult<()> {
     let Some(max) = exceeded(after.quota.hard_bytes, counted_bytes, before, after) else { return Ok(()) };
     let uploads = match (after.uploading_bytes, metadata_bytes(after)) {
         (0, 0) => String::new(),
-        (data, 0) => format!(" ({data} in uploads in progress)"),
+        (data, 0) => format!(" ({data} in uploads in progress: see `hay upload list --all`)"),
         (data, metadata) => format!(" ({data} in uploads in progress, and {metadata} in their metadata)"),
     };
     let total = counted_bytes(after);
@@ -196,6 +240,7 @@ pub(crate) fn admit(
     missing_parents: usize,
     size: Option<u64>,
     chunking: Chunking,
+    borrower: Option<Borrower<'_>>,
 ) -> OpResult<UsageRow> {
     let usage_before = usage(rows, tenant)?;
     let size = size.unwrap_or_default();
@@ -210,6 +255,6 @@ pub(crate) fn admit(
         directories: usage_before.directories + missing_parents as u64,
         ..with_upload(usage_before, freed_bytes, size)
     };
-    check_hard_limits(&usage_before, &usage_after)?;
+    check_hard_limits(rows, tenant, &usage_before, &usage_after, borrower)?;
     Ok(usage_after)
 }

@@ -10,6 +10,7 @@ use hay_permissions::Relation;
 use crate::access::authentication::require_write;
 use crate::access::permissions::{Requester, RequiredAccess, identify};
 use crate::command::{Caller, Context, TokenHash};
+use crate::contents::loans::Borrower;
 use crate::contents::quota::{bytes, check_hard_limits, usage, with_upload};
 use crate::contents::{directory_quota, manifest, references};
 use crate::limits::REFUSED_BYTES_MIN;
@@ -137,6 +138,7 @@ pub fn check_incoming(
         None => 0,
     };
     let usage_after = with_upload(usage_before, replaced_bytes, incoming.bytes);
-    requester.redact(check_hard_limits(&usage_before, &usage_after))?;
+    let borrower = path.filter(|_| incoming.may_borrow).map(|path| Borrower { path, bytes: incoming.bytes });
+    requester.redact(check_hard_limits(rows, tenant, &usage_before, &usage_after, borrower))?;
     check_refused_limit(rows, &requester, usage_after)
 }

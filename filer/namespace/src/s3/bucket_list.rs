@@ -73,7 +73,7 @@ pub(super) fn list(
 }
 
 /// Visits the entries of the directory with this key whose names start with `prefix`, until `budget` is used up.
-pub(super) fn children(
+pub(crate) fn children(
     tree: &TreeView<'_>,
     directory: keys::Key,
     prefix: &str,

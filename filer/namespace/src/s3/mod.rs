@@ -22,7 +22,7 @@ use crate::schema::values::{AccessKeyRow, Answer, access_key};
 use crate::tree::versioning::history;
 
 mod audit;
-mod bucket_list;
+pub(crate) mod bucket_list;
 mod buckets;
 mod data;
 mod host;

@@ -20,6 +20,7 @@ use super::{multipart, objects};
 use crate::access::buckets::Bucket;
 use crate::command::{Context, TokenHash};
 use crate::contents::encryption::{self, query as encryption_query};
+use crate::contents::loans::{self, Borrower};
 use crate::contents::{chunking, cross_tenant, directory_quota, manifest, quota, references, reuse};
 use crate::features::refused;
 use crate::rows::{OpResult, Refusal, Rows, TreeView, entry_at, read, refuse, unless_refused};
@@ -56,6 +57,11 @@ impl Transfer {
         Ok(Self { required: required_mode(rows, bucket, &path, wants_encryption)?, path, upload })
     }
 
+    /// A part of this size may borrow quota, unlike a whole object.
+    fn borrower(&self, bytes: u64) -> Option<Borrower<'_>> {
+        self.upload.is_some().then_some(Borrower { path: &self.path, bytes })
+    }
+
     /// The early check of `size` bytes. A part may replace the one with its number.
     fn check_directory_quota(
         &self,
@@ -67,8 +73,10 @@ impl Transfer {
         let Some(upload) = target.upload else {
             return directory_quota::admit_put(rows, bucket.tenant, &self.path, Some(size));
         };
-        let admit = |growth| directory_quota::admit(rows, bucket.tenant, &self.path, None, growth);
-        if unless_refused(admit(Some(size)))?.is_some() {
+        let admit = |growth| {
+            directory_quota::admit_growth(rows, bucket.tenant, &self.path, growth, self.borrower(growth))
+        };
+        if unless_refused(admit(size))?.is_some() {
             return Ok(());
         }
         let number = bucket.values.iter().find(|(key, _)| *key == RequestContext::part_number());
@@ -76,7 +84,7 @@ impl Transfer {
             Some(number) => read::<PartRow>(rows, &part(bucket.tenant, upload, number))?,
             None => None,
         };
-        admit(size.checked_sub(replaced.map_or(0, |row| row.content.size())))
+        admit(size.saturating_sub(replaced.map_or(0, |row| row.content.size())))
     }
 
     /// Whether the data must be encrypted with a secret that the tenant does not have yet.
@@ -100,7 +108,7 @@ pub(super) fn check_write(
     transfer.check_directory_quota(rows, bucket, target, size.unwrap_or_default())?;
     let usage_after = match checked {
         Some(checked) => checked.admit(rows, bucket.tenant, (size, chunking))?,
-        None => usage_with(rows, bucket, 0, size.unwrap_or_default())?,
+        None => usage_with(rows, bucket, &transfer, 0, size.unwrap_or_default())?,
     };
     if size != Some(0) {
         check_refused_limit(rows, bucket, usage_after)?;
@@ -118,10 +126,16 @@ pub(super) fn check_write(
 }
 
 /// Returns the tenant's usage after `added` bytes replace `freed` ones, if the quota allows that.
-fn usage_with(rows: &dyn Rows, bucket: &Bucket, freed: u64, added: u64) -> OpResult<UsageRow> {
+fn usage_with(
+    rows: &dyn Rows,
+    bucket: &Bucket,
+    transfer: &Transfer,
+    freed: u64,
+    added: u64,
+) -> OpResult<UsageRow> {
     let usage_before = quota::usage(rows, bucket.tenant)?;
     let usage_after = quota::with_upload(usage_before, freed, added);
-    quota::check_hard_limits(&usage_before, &usage_after)?;
+    quota::check_hard_limits(rows, bucket.tenant, &usage_before, &usage_after, transfer.borrower(added))?;
     Ok(usage_after)
 }
 
@@ -157,7 +171,7 @@ pub(super) fn find_owned(
         && quota::usage(rows, tenant)?.quota.hard_bytes.is_some();
     let replaced = if may_free { entry_at(rows, tenant, &transfer.path)? } else { None };
     let freed = replaced.map_or(0, |entry| entry.content.size());
-    check_refused_limit(rows, bucket, usage_with(rows, bucket, freed, incoming.bytes)?)?;
+    check_refused_limit(rows, bucket, usage_with(rows, bucket, &transfer, freed, incoming.bytes)?)?;
     let exists = |hash: &ContentHash| -> OpResult<_> {
         let exists = !bucket.is_restricted()
             && !bucket.is_narrowed()
@@ -180,7 +194,11 @@ pub(super) fn add_chunks(
     target: &WriteTarget,
     request: &AddReferences,
 ) -> OpResult<Written> {
-    let required = Transfer::authorize(context.batch, bucket, target)?.required;
+    let Transfer { path, required, .. } = Transfer::authorize(context.batch, bucket, target)?;
+    if let Some(id) = target.upload {
+        let upload = bucket.upload_key(&UploadRef { key: target.key.clone(), id });
+        loans::take(context, bucket.tenant, &upload, &path, Some(request.manifest))?;
+    }
     manifest::add(context, bucket.tenant, request, None)?;
     let row: Option<ManifestRow> = context.read(&keys::manifest(bucket.tenant, request.manifest))?;
     if row.is_some_and(|row| row.min_encryption < required) {

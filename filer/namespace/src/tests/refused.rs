@@ -24,7 +24,12 @@ impl World {
 
     /// The result of the check that a gateway makes before storing a chunk.
     fn may_store(&self, path: &str, bytes: u64, replaces: bool) -> Result<(), ErrorCode> {
-        match check_incoming(&self.rows, (&TOKEN).into(), Some(path), IncomingBytes { bytes, replaces }) {
+        match check_incoming(
+            &self.rows,
+            (&TOKEN).into(),
+            Some(path),
+            IncomingBytes { bytes, replaces, may_borrow: false },
+        ) {
             Ok(()) => Ok(()),
             Err(Refusal::Failure(failure)) => Err(failure.code),
             Err(Refusal::Rows(error)) => panic!("{error}"),
@@ -109,7 +114,7 @@ fn refused_bytes_count_against_sender() {
     assert_eq!(world.act_in(token(2), tenant_id(1), file), Err(ErrorCode::NotFound));
     assert_eq!(has_refused_bytes(&world), [false, true]);
     let grantee = Caller::new(token(2), Some(tenant_id(1)));
-    let incoming = IncomingBytes { bytes: 1, replaces: false };
+    let incoming = IncomingBytes { bytes: 1, replaces: false, may_borrow: false };
     for path in [Some("file"), None] {
         let result = check_incoming(&world.rows, grantee, path, incoming);
         assert!(

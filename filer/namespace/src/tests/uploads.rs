@@ -20,6 +20,7 @@ use crate::schema::keys::Family;
 use crate::schema::uploads::UploadMode;
 use crate::schema::values::APPEND_SINCE;
 
+mod others;
 mod quota;
 
 const PIECE_BYTES: u32 = 256 << 10;

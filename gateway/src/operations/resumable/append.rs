@@ -167,7 +167,7 @@ impl ChunkWriter<'_> {
         let chunk = chunk_of(hash_of(&buffered).await?, &buffered.data)?;
         let destination = Destination::adding(path_of(self.upload), end - position.end);
         let reference =
-            reuse_or_append(&self.app.writes, &self.handle.caller, chunk, destination, &mut buffered).await?;
+            reuse_or_append(&self.app.writes, self.handle, chunk, destination, &mut buffered).await?;
         Ok(Box::new(WrittenChunk { reference, buffered, fragment }))
     }
 
@@ -222,7 +222,7 @@ pub(crate) async fn append_atomically(
         digest: Some(digest),
         prefix_bytes: (received_bytes - offset) as usize,
         size_max,
-        ..BodyIngest::new(&app.writes, handle.caller, app.deps.filer.session().await?, path_of(upload))
+        ..BodyIngest::new(&app.writes, *handle, app.deps.filer.session().await?, path_of(upload))
     };
     let target = Target { upload: handle.id, offset, expected_size: Some(received_bytes) };
     let only_chunk = receive(ingest, &mut chunker, target).await?;

@@ -11,6 +11,7 @@ pub(crate) mod md5;
 pub(crate) mod piece;
 pub(crate) mod ranges;
 pub(crate) mod rechunk;
+mod uploader;
 
 use hay_cluster_client::filer::requests::FindUpload;
 use hay_cluster_client::filer::{BeginUpload, PutFile, Upload, UploadStatus};

@@ -56,13 +56,13 @@ pub(crate) fn check_length(upload: &Upload, length: u64, size_max: u64) -> Resul
 /// Receives a body and adds it to an upload atomically. Must run in its own task, like [`BodyIngest::run`].
 /// Returns the body's only chunk, if that is still in memory.
 pub(super) async fn receive(
-    ingest: BodyIngest,
+    ingest: BodyIngest<UploadHandle>,
     chunker: &mut Chunker<impl ByteStream>,
     target: Target,
 ) -> Result<Option<PlainChunk>, Failure> {
     let manifest = ManifestId::from_random(ingest.writes.deps.random.u128());
     let outcome = ingest.run(manifest, chunker).await?;
-    let BodyIngest { writes, caller, session, .. } = &ingest;
+    let BodyIngest { writes, caller: UploadHandle { caller, .. }, session, .. } = &ingest;
     if let Some(mut single_chunk) = outcome.single_chunk {
         let buffered = &mut single_chunk.received_chunk.chunk;
         add_to_upload(writes, caller, session, target, single_chunk.reference, buffered).await?;
@@ -96,7 +96,7 @@ pub(crate) async fn store(
         declared_length: chunker.declared_length(),
         digest: digest.map(Digest::Sha256),
         size_max,
-        ..BodyIngest::new(&app.writes, handle.caller, app.deps.filer.session().await?, path_of(upload))
+        ..BodyIngest::new(&app.writes, *handle, app.deps.filer.session().await?, path_of(upload))
     };
     receive(ingest, &mut chunker, Target { upload: handle.id, offset, expected_size: None }).await
 }

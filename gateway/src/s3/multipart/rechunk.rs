@@ -159,7 +159,7 @@ impl Uploader for Parts {
         _: Destination<'_>,
     ) -> Result<OwnedContents, Failure> {
         // The parts already count against the quota.
-        let incoming = IncomingBytes { bytes: 0, replaces: false };
+        let incoming = IncomingBytes { bytes: 0, replaces: false, may_borrow: false };
         self.request.query(S3Read::FindOwned { target: self.target(), hashes: vec![hash], incoming }).await
     }
 

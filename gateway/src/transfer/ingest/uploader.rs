@@ -22,12 +22,12 @@ pub(crate) struct Destination<'p> {
 impl<'p> Destination<'p> {
     /// For a chunk that adds `bytes` to the tenant's usage.
     pub(crate) fn adding(path: Option<&'p str>, bytes: u64) -> Self {
-        Self { path, incoming: IncomingBytes { bytes, replaces: false } }
+        Self { path, incoming: IncomingBytes { bytes, replaces: false, may_borrow: false } }
     }
 
     /// For a chunk that is a whole file and replaces any existing one.
     pub(crate) fn replacing(path: Option<&'p str>, chunk: &Chunk) -> Self {
-        Self { path, incoming: IncomingBytes { bytes: chunk.size.into(), replaces: true } }
+        Self { path, incoming: IncomingBytes { bytes: chunk.size.into(), replaces: true, may_borrow: false } }
     }
 }
 

@@ -57,6 +57,8 @@ pub fn describe(action: &Action) -> Description<'_> {
         Action::SetPermission(request) => set_permission(request),
         Action::Sharing(request) => sharing(request),
         Action::Presigned(event) => presigned(event),
+        // A bucket's policy is applied to each of the token's requests, with that request's own path.
+        Action::NarrowToken(event) => Description { policy: PolicyCheck::None, ..presigned(&event.grant) },
         Action::CreatePublicLink { event, idempotency, .. }
         | Action::CreateProtectedLink { event, idempotency, .. } => {
             url(event, Handling { idempotency: idempotency.as_ref(), ..Handling::new(is_done) })
@@ -205,11 +207,12 @@ fn upload(op: &UploadOp) -> Description<'_> {
             }
         }
         UploadOp::AddChunks(addition) => add_chunks(Needs::UploadTarget(addition.upload)),
+        UploadOp::AddReferences { upload, .. } => add_chunks(Needs::UploadTarget(*upload)),
         UploadOp::SetSize { .. } => transfer_step(ANY_EDITOR, handling),
         UploadOp::Complete(complete) => publish_file(&complete.path, None),
         UploadOp::CompleteRechunked(complete) => publish_file(&complete.path, None),
         UploadOp::Join(join) => publish_file(&join.file.path, None),
-        UploadOp::Abort { started_by: Some(_), .. } => abandon(Needs::One(Manage)),
+        UploadOp::Abort { started_by: Some(_), .. } | UploadOp::AbortOther(_) => abandon(Needs::One(Manage)),
         UploadOp::Abort { started_by: None, .. } | UploadOp::Forget { .. } => abandon(ANY_EDITOR),
     }
 }

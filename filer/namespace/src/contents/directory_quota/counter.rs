@@ -8,9 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use hay_common::ids::TenantId;
 
-use super::{depth_max, exceeded, find, is_used, key_of};
+use super::{depth_max, exceeded, find, fits, is_used, key_of};
 use crate::command::Context;
-use crate::rows::{Batch, OpResult, Rows, RowsError, scan};
+use crate::contents::loans;
+use crate::rows::{Batch, OpResult, Rows, RowsError, TreeView, scan};
 use crate::schema::directory_quotas::{QuotaRow, in_family};
 use crate::schema::keys::{self, Family, Key};
 use crate::schema::s3::multipart::{MultipartRow, tenant_in, tenant_prefix};
@@ -56,7 +57,7 @@ fn uploaded_bytes(batch: &Batch<'_>, key: &[u8], moment: Moment) -> Result<u64, 
 }
 
 /// The quota that covers a row of [`COUNTED_FAMILIES`].
-fn quota_of(
+pub(crate) fn quota_of(
     rows: &dyn Rows,
     tenant: TenantId,
     key: &[u8],
@@ -78,6 +79,8 @@ struct Effect {
     growth: i128,
     /// The part of `growth` that lies behind the cursor of the first count.
     counted_growth: i128,
+    /// The bytes of uploads whose loan has ended. They may not have fitted, so their files count as growth.
+    repaid: i128,
 }
 
 /// The tenants with quotas whose counted rows the command has changed.
@@ -106,8 +109,14 @@ fn effects(batch: &Batch<'_>, tenant: TenantId) -> Result<BTreeMap<Key, Effect>,
             let growth = bytes(&new, Moment::After)? - bytes(&old, Moment::Before)?;
             let Some(value) = new.or(old).filter(|_| growth != 0) else { continue };
             let Some((quota_key, row)) = quota_of(batch, tenant, &key, &value)? else { continue };
-            let effect = effects.entry(quota_key).or_insert(Effect { row, growth: 0, counted_growth: 0 });
+            let effect =
+                effects.entry(quota_key).or_insert(Effect { row, growth: 0, counted_growth: 0, repaid: 0 });
             effect.growth += growth;
+            if matches!(family, Family::Upload | Family::Multipart)
+                && loans::has_just_ended(batch, tenant, &key)?
+            {
+                effect.repaid -= growth;
+            }
             if effect.row.covers(&key) {
                 effect.counted_growth += growth;
             }
@@ -122,10 +131,11 @@ pub(crate) fn update(context: &mut Context<'_, '_>) -> Result<Option<QuotaRow>, 
     context.batch.set_overlay(None);
     let mut overfull = None;
     for tenant in changed_tenants(context.batch)? {
-        for (key, Effect { mut row, growth, counted_growth }) in effects(context.batch, tenant)? {
+        for (key, Effect { mut row, growth, counted_growth, repaid }) in effects(context.batch, tenant)? {
             row.bytes = u64::try_from(i128::from(row.bytes) + counted_growth).unwrap_or_default();
             context.batch.put(key, &row);
-            if growth > 0 && row.bytes > row.limit_bytes {
+            let has_grown_beyond = growth + repaid > 0 && row.bytes > row.limit_bytes;
+            if has_grown_beyond && !fits(&TreeView::new(context.batch, tenant)?, tenant, &row, 0, None)? {
                 overfull = Some(row);
             }
         }

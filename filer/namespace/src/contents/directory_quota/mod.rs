@@ -9,6 +9,7 @@ use hay_metadata::undo::Address;
 
 use crate::access::buckets::settings_at;
 use crate::command::Context;
+use crate::contents::loans::{self, Borrower, Lender};
 use crate::rows::{
     OpResult, Order, Rows, RowsError, collect_keys, entry_at, first, read, refuse, unless_refused,
 };
@@ -88,10 +89,33 @@ pub(crate) fn admit(
 ) -> OpResult<()> {
     let freed_bytes = replaced.map_or(0, |old| old.content.size());
     let growth = size.unwrap_or_default().saturating_sub(freed_bytes);
+    admit_growth(rows, tenant, path, growth, None)
+}
+
+/// Like [`admit`], for a write that adds `growth` bytes to the directory.
+pub(crate) fn admit_growth(
+    rows: &dyn Rows,
+    tenant: TenantId,
+    path: &str,
+    growth: u64,
+    borrower: Option<Borrower<'_>>,
+) -> OpResult<()> {
     match covering(rows, tenant, path)? {
-        Some(row) if growth > row.limit_bytes.saturating_sub(row.bytes) => exceeded(&row),
+        Some(row) if growth > 0 && !fits(rows, tenant, &row, growth, borrower)? => exceeded(&row),
         _ => Ok(()),
     }
+}
+
+/// Whether the directory is within its limit with `more_bytes`, not counting what uploads borrow.
+fn fits(
+    rows: &dyn Rows,
+    tenant: TenantId,
+    row: &QuotaRow,
+    more_bytes: u64,
+    borrower: Option<Borrower<'_>>,
+) -> Result<bool, RowsError> {
+    let excess_bytes = row.bytes.saturating_add(more_bytes).saturating_sub(row.limit_bytes);
+    Ok(excess_bytes == 0 || loans::cover(rows, tenant, Lender::Directory(&row.path), borrower, excess_bytes)?)
 }
 
 /// Like [`admit`], for `size` bytes that replace the file at `path`, unless its bucket keeps that as a version.
@@ -108,7 +132,7 @@ pub(crate) fn admit_put(rows: &dyn Rows, tenant: TenantId, path: &str, size: Opt
 fn exceeded<T>(row: &QuotaRow) -> OpResult<T> {
     let text = format!(
         "the write would exceed the quota of /{}; delete files or old versions there, abort its open \
-         uploads, or ask for a higher quota",
+         uploads (see `hay upload list --all`), or ask for a higher quota",
         row.path
     );
     refuse(ErrorCode::QuotaExceeded, text)

@@ -1,7 +1,6 @@
 //! Predicts whether a write will be accepted, for a client that must report errors before it commits.
 
 use hay_common::encryption::Encryption;
-use hay_common::ids::TenantId;
 use hay_common::limits::CHUNK_BYTES_MAX;
 use hay_metadata::caller::Caller;
 use hay_metadata::leases::{DeltaCheck, DeltaProspect, WriteCheck, WriteProspect};
@@ -12,10 +11,9 @@ use crate::access::buckets::Denials;
 use crate::access::permissions::{Requester, RequiredAccess, identify};
 use crate::contents::{directory_quota, encryption, quota};
 use crate::limits::{SPARE_BYTES, SPARE_OBJECTS};
-use crate::rows::{OpResult, Rows, RowsError, TreeView, entry_at, read, unless_refused};
-use crate::schema::keys;
+use crate::rows::{OpResult, Rows, TreeView, entry_at, unless_refused};
 use crate::schema::path::EntryPath;
-use crate::schema::values::{TenantRow, UsageRow};
+use crate::schema::values::UsageRow;
 use crate::tree::follow::check_no_link;
 use crate::tree::mirror_fences;
 use crate::tree::versioning::native::versioning_at;
@@ -29,7 +27,7 @@ pub fn check_write(rows: &dyn Rows, caller: Caller, check: &WriteCheck) -> OpRes
     mirror_fences::admit(&tree, tenant, &check.path, mirror_fences::stated_run(&caller, &requester.auth))?;
 
     let keeps_versions = versioning_at(&tree, tenant, &check.path)? == Versioning::Enabled;
-    let keeps_old = keeps_versions || (has_trash(rows, tenant)? && !check.is_append);
+    let keeps_old = keeps_versions || (quota::has_trash(rows, tenant)? && !check.is_append);
     let existing = entry_at(&tree, tenant, &check.path)?;
     let freed = existing.as_ref().filter(|old| old.is_placeholder() || !keeps_old);
     // The chunks of a large file count before its commit frees the old ones.
@@ -41,7 +39,7 @@ pub fn check_write(rows: &dyn Rows, caller: Caller, check: &WriteCheck) -> OpRes
         files: before.files + u64::from(freed.is_none()),
         ..quota::with_upload(before, freed_bytes, bytes)
     };
-    requester.redact(quota::check_hard_limits(&before, &after))?;
+    requester.redact(quota::check_hard_limits(rows, tenant, &before, &after, None))?;
     // A directory's quota counts neither the trash, nor the chunks that an append reuses.
     let replaced = existing.as_ref().filter(|_| !keeps_versions && (is_small || check.is_append));
     directory_quota::admit(&tree, tenant, &check.path, replaced, Some(bytes))?;
@@ -63,13 +61,14 @@ pub fn check_delta(rows: &dyn Rows, caller: Caller, check: &DeltaCheck) -> OpRes
     let tree = writable_tree(rows, &requester, &check.path)?;
 
     let keeps_versions = versioning_at(&tree, tenant, &check.path)? == Versioning::Enabled;
-    let keeps_old = keeps_versions || (has_trash(rows, tenant)? && !check.skips_trash);
+    let keeps_old = keeps_versions || (quota::has_trash(rows, tenant)? && !check.skips_trash);
     let with_reused = check.size.saturating_sub(check.uploaded_bytes);
     let without_reused = with_reused.saturating_sub(check.reused_bytes);
     let before = quota::usage(rows, tenant)?;
     // A kept version counts in full beside the new file, except as distinct bytes.
     let bytes = if keeps_old && before.distinct_bytes().is_none() { with_reused } else { without_reused };
-    requester.redact(quota::check_hard_limits(&before, &quota::with_upload(before, 0, bytes)))?;
+    let after = quota::with_upload(before, 0, bytes);
+    requester.redact(quota::check_hard_limits(rows, tenant, &before, &after, None))?;
     // A directory's quota does not count the trash.
     let directory_bytes = if keeps_versions { with_reused } else { without_reused };
     directory_quota::admit(&tree, tenant, &check.path, None, Some(directory_bytes))?;
@@ -90,8 +89,4 @@ fn writable_tree<'r>(rows: &'r dyn Rows, requester: &Requester, path: &str) -> O
     Denials::new(&tree, requester).check(S3Action::PutObject, path, None)?;
     check_no_link(&tree, tenant, EntryPath::stored(path)?)?;
     Ok(tree)
-}
-
-fn has_trash(rows: &dyn Rows, tenant: TenantId) -> Result<bool, RowsError> {
-    Ok(read::<TenantRow>(rows, &keys::tenant(tenant))?.is_some_and(|row| row.trash_keep_ms.is_some()))
 }

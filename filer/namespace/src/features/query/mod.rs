@@ -15,6 +15,7 @@ use crate::access::authentication::{authenticate, require_write};
 use crate::access::buckets::Denials;
 use crate::access::invitation::check_not_reserved;
 use crate::access::permissions::{Requester, RequiredAccess, identify};
+use crate::access::scope;
 use crate::command::{Caller, CrossTenantRead, Idempotency, NewContent, PutFile, TokenHash};
 use crate::contents::cross_tenant::find_shareable_copy;
 use crate::contents::gc::{Garbage, garbage};
@@ -165,6 +166,8 @@ pub fn check_put<'k>(
     let requester = identify(rows, caller)?;
     let auth = requester.auth;
     let tenant = auth.tenant;
+    let ContentHint { known, size } = hint.into();
+    scope::check_put(&caller, tenant, &request.path, known, size)?;
     // Check this first, as when applying a command. The put's own effect could make its retry look forbidden.
     if let Some((session, sequence)) = sequence_id
         && let Some(answer) = previous_put_answer(rows, session, sequence)?
@@ -189,7 +192,6 @@ pub fn check_put<'k>(
     Denials::new(&tree, &requester).check(S3Action::PutObject, &request.path, None)?;
     check_stated(&tree, &requester, &request.path, request.labels.as_deref())?;
     let target = requester.redact(put::check_target(&tree, tenant, request))?;
-    let ContentHint { known, size } = hint.into();
     let size = match known {
         Some(NewContent::Chunk(chunk_ref)) => Some(u64::from(chunk_ref.chunk.size)),
         Some(NewContent::Empty) => Some(0),
@@ -205,8 +207,15 @@ pub fn check_put<'k>(
     if !is_key_used {
         mirror_fences::admit(&tree, tenant, &request.path, mirror_fences::stated_run(&caller, &auth))?;
         directory_quota::admit_put(&tree, tenant, &request.path, size)?;
-        let usage_after =
-            requester.redact(quota::admit(rows, tenant, target_state.0, target_state.1, size, chunking))?;
+        let usage_after = requester.redact(quota::admit(
+            rows,
+            tenant,
+            target_state.0,
+            target_state.1,
+            size,
+            chunking,
+            None,
+        ))?;
         if size != Some(0) {
             check_refused_limit(rows, &requester, usage_after)?;
         }
@@ -274,6 +283,7 @@ fn resolve_exact(
     report: &dyn Fn(FilePath),
 ) -> OpResult<Resolution> {
     let requester = identify(rows, caller)?;
+    scope::check_read(&caller, requester.auth.tenant, path)?;
     let cache = EntryCache::new(rows);
     let rows: &dyn Rows = if requester.has_cached_access(rows, &Address::parse(path)) {
         rows
@@ -372,6 +382,7 @@ pub fn read_manifest(
     first_number: u32,
     count: u32,
 ) -> OpResult<Vec<LocatedChunk>> {
+    let caller: Caller = caller.into();
     let requester = identify(rows, caller)?;
     let tenant = requester.auth.tenant;
     // A shared leaf does not record which files use it, so access to it cannot be checked.
@@ -385,12 +396,15 @@ pub fn read_manifest(
         access?
     };
     check_import_readable(rows, row.and_then(|row| row.source_share), requester.is_foreign())?;
-    match row.map(|row| row.state) {
+    // A token that may not read gets only the manifests of its own uploads.
+    let may_read = caller.scope.is_none_or(|scope| scope.access.may_read());
+    let uploader = scope::as_uploader(caller.scope, &requester.auth);
+    match row.filter(|_| may_read || !exists).map(|row| row.state) {
         Some(ManifestState::Published { chunk_count, .. }) if first_number < chunk_count => {
             chunks_from(rows, tenant, id, first_number, count)
         }
         Some(ManifestState::Published { .. }) => Ok(Vec::new()),
-        Some(ManifestState::Unpublished { .. }) if uploads::query::is_own(rows, &requester.auth, id)? => {
+        Some(ManifestState::Unpublished { .. }) if uploads::query::is_own(rows, &uploader, id)? => {
             chunks_from(rows, tenant, id, first_number, count)
         }
         Some(ManifestState::Unpublished { .. } | ManifestState::Draining) | None => {

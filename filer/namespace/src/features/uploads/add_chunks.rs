@@ -9,7 +9,7 @@ use hay_common::limits::{CHUNK_BYTES_MAX, FILE_BYTES_MAX, FILE_CHUNKS_MAX, REFS_
 use hay_common::model::Chunk;
 
 use super::{
-    AddChunks, ChunkSource, chunks_of_piece, load_in_progress, received_totals, renew, store_totals,
+    AddChunks, ChunkSource, borrow, chunks_of_piece, load_in_progress, received_totals, renew, store_totals,
 };
 use crate::command::Context;
 use crate::contents::leaves::row_before;
@@ -17,7 +17,9 @@ use crate::contents::{directory_quota, duplicates, open_uploads, quota, referenc
 use crate::rows::{OpResult, Order, Rows, RowsError, Walk, refuse};
 use crate::schema::keys;
 use crate::schema::uploads::{UploadKey, UploadMode, UploadRow};
-use crate::schema::values::{Answer, ManifestRow, ManifestState, RefsRow, Row, STATED_CHUNKS_SINCE};
+use crate::schema::values::{
+    Answer, ManifestRow, ManifestState, RefsRow, Row, SERVICE_SINCE, STATED_CHUNKS_SINCE,
+};
 
 const CHUNK_BYTES: u64 = CHUNK_BYTES_MAX as u64;
 
@@ -84,8 +86,9 @@ pub(super) fn add(
         open_uploads::count_items(context, upload_key.tenant, &mut row.counted, 1, 0)?;
     }
     duplicates::count(context, upload_key.tenant, upload_key.manifest().as_bytes(), bytes, &usage_before)?;
-    quota::enforce(context, upload_key.tenant, &usage_before)?;
     store_totals(context, upload_key, chunks, bytes, min_encryption);
+    borrow::take_loan(context, upload_key, &row, None)?;
+    quota::enforce(context, upload_key.tenant, &usage_before)?;
     row.replaced += u64::from(replaced_chunks.is_different);
     // A directory's quota finds the upload's path in the changed row.
     let is_changed = replaced_chunks.is_different
@@ -142,6 +145,10 @@ fn take_manifest(
     if id == upload_key.manifest() || chunks.len() != count as usize {
         let text = format!("manifest {id} has {count} chunks, too many to add in one command");
         return refuse(ErrorCode::TooLarge, text);
+    }
+    // A request that continues after an abort starts its manifest again, without the first chunks.
+    if context.version >= SERVICE_SINCE && rows.first() != Some(&keys::refs(upload_key.tenant, id, 0)) {
+        return refuse(ErrorCode::CopyGone, format!("manifest {id} was abandoned; send the data again"));
     }
     rows.into_iter().for_each(|row| context.batch.remove(row));
     context.batch.remove(key);

@@ -11,7 +11,7 @@ use hay_common::limits::{
     FILE_BYTES_MAX, FILE_CHUNKS_MAX, UPLOAD_PIECE_BYTES_MAX, UPLOAD_PIECE_BYTES_MIN, UPLOAD_TTL_MAX,
 };
 
-use super::{BeginUpload, chunks_of_piece, store_totals};
+use super::{BeginUpload, borrow, chunks_of_piece, store_totals};
 use crate::command::{Context, NewContent, PutFile};
 use crate::contents::{directory_quota, open_uploads, quota};
 use crate::limits::{UPLOAD_METADATA_BYTES_MAX, UPLOADS_PER_PRINCIPAL_MAX};
@@ -68,18 +68,19 @@ fn admit(context: &Context<'_, '_>, tenant: TenantId, request: &BeginUpload) -> 
         let target = put::check_target(context.batch, tenant, &request.file)?;
         mirror_fences::admit(context.batch, tenant, &request.file.path, mirror_fences::run_of(context))?;
         let existing = target.existing.as_ref();
-        quota::admit(context.batch, tenant, existing, target.missing.len(), request.size, Chunking::Fixed)?;
-        // The old file counts until the upload is complete.
-        directory_quota::admit(context.batch, tenant, &request.file.path, None, request.size)?;
+        let (parents, borrower) = (target.missing.len(), borrow::declared(context, request));
+        quota::admit(context.batch, tenant, existing, parents, request.size, Chunking::Fixed, borrower)?;
+        let growth = request.size.unwrap_or_default();
+        directory_quota::admit_growth(context.batch, tenant, &request.file.path, growth, borrower)?;
         return Ok(existing.is_some());
     }
     // A part for later concatenation has no path, so only the concatenation shows whether it adds a file.
     if context.version < open_uploads::SINCE {
-        quota::admit(context.batch, tenant, None, 0, request.size, Chunking::Fixed)?;
+        quota::admit(context.batch, tenant, None, 0, request.size, Chunking::Fixed, None)?;
     } else {
         let usage = quota::usage(context.batch, tenant)?;
         let usage_after = quota::with_upload(usage, 0, request.size.unwrap_or_default());
-        quota::check_hard_limits(&usage, &usage_after)?;
+        quota::check_hard_limits(context.batch, tenant, &usage, &usage_after, None)?;
     }
     Ok(true)
 }

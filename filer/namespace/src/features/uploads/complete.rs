@@ -13,7 +13,7 @@ use super::{
 };
 use crate::command::{ChunkRef, Context, NewContent, PutFile};
 use crate::contents::leaves::{self, row_before};
-use crate::contents::{encryption, manifest, open_uploads, quota, references};
+use crate::contents::{encryption, loans, manifest, open_uploads, quota, references};
 use crate::limits::UPLOAD_RESULT_RETENTION;
 use crate::rows::{OpResult, refuse};
 use crate::schema::tenants::UploadUsage;
@@ -36,8 +36,13 @@ pub(super) fn complete(
     let only_chunk =
         last_refs.and_then(|refs| refs.chunks.first().copied()).filter(|_| request.progress.chunks == 1);
     let content = content_of(&upload_key, only_chunk, &request.progress, request.root);
+    let usage_before = quota::usage(context.batch, auth.tenant)?;
+    let had_loan = loans::end(context, auth.tenant, upload_key.id)?;
     let answer =
         publish_file(context, auth, upload_key.manifest(), &row.file, &content, min_encryption, row.counted)?;
+    if had_loan {
+        quota::enforce_after_loan(context.batch, auth.tenant, &usage_before, request.progress.bytes)?;
+    }
     leaves::dedup_now(context, auth.tenant, upload_key.manifest(), request.progress.chunks)?;
     replace_with_result(context, &upload_key, row, answer);
     Ok(answer)
@@ -76,7 +81,11 @@ pub(super) fn complete_rechunked(
     let usage_before = quota::usage(context.batch, auth.tenant)?;
     open_uploads::close(context, auth.tenant, row.counted)?;
     manifest::discard_unpublished(context, auth.tenant, upload_key.manifest(), EXPIRES_WITH_UPLOAD)?;
+    let had_loan = loans::end(context, auth.tenant, upload_key.id)?;
     let answer = put::put_with_usage_before(context, auth, &row.file, &request.content, &usage_before)?;
+    if had_loan {
+        quota::enforce_after_loan(context.batch, auth.tenant, &usage_before, bytes)?;
+    }
     replace_with_result(
         context,
         &upload_key,

@@ -17,7 +17,7 @@ use hay_common::ids::TenantId;
 use hay_common::limits::{CHUNK_BYTES_MAX, FILE_BYTES_MAX};
 
 use crate::command::Context;
-use crate::contents::{manifest, open_uploads};
+use crate::contents::{loans, manifest, open_uploads};
 use crate::limits::UPLOAD_RENEWAL_MIN;
 use crate::rows::{OpResult, Order, Rows, RowsError, collect_keys, read, refuse};
 use crate::schema::keys::{self, Family};
@@ -26,11 +26,14 @@ use crate::schema::values::{Answer, EmptyValue, ManifestRow, ManifestState, Toke
 
 mod add_chunks;
 mod begin;
+mod borrow;
 mod complete;
 mod join;
+mod others;
 pub mod query;
 
 pub use join::{ConcatPart, JoinUploads};
+pub use others::list_others;
 
 pub use hay_metadata::uploads::{
     AddChunks, BeginUpload, ChunkSource, CompleteRechunked, CompleteUpload, UploadOp, UploadProgress,
@@ -59,6 +62,10 @@ pub(crate) fn change(context: &mut Context<'_, '_>, auth: &TokenRow, request: &U
         UploadOp::Join(request) => join::join(context, auth, request),
         UploadOp::CompleteRechunked(request) => complete::complete_rechunked(context, auth, request),
         UploadOp::Forget { upload } => forget(context, &upload_key(*upload)),
+        UploadOp::AddReferences { upload, request } => {
+            borrow::add_references(context, &upload_key(*upload), request)
+        }
+        UploadOp::AbortOther(id) => others::abort(context, auth.tenant, id),
     }
 }
 
@@ -179,6 +186,7 @@ fn discard_unpublished(
     context.batch.remove(upload_key.upload());
     context.batch.remove(upload_key.expiry(row.expires_ms));
     open_uploads::close(context, upload_key.tenant, row.counted)?;
+    loans::end(context, upload_key.tenant, upload_key.id)?;
     manifest::discard_unpublished(context, upload_key.tenant, upload_key.manifest(), EXPIRES_WITH_UPLOAD)
 }
 

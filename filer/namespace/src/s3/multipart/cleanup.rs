@@ -5,7 +5,7 @@ use hay_common::ids::{ManifestId, TenantId};
 use super::change_count;
 use crate::command::Context;
 use crate::contents::manifest::drop_content;
-use crate::contents::{duplicates, open_uploads};
+use crate::contents::{duplicates, loans, open_uploads};
 use crate::rows::{Order, Rows, RowsError, Walk, collect_keys};
 use crate::s3::SINCE;
 use crate::schema::keys::{self, Family, Key};
@@ -24,6 +24,7 @@ pub(super) fn close(context: &mut Context<'_, '_>, key: &[u8], row: &MultipartRo
     context.batch.remove(schema::expiry(row.expires_ms, key));
     change_count(context, tenant, -1)?;
     open_uploads::close(context, tenant, row.counted)?;
+    loans::end(context, tenant, id)?;
     if row.revision > 0 {
         context.update_usage(tenant, |u| u.uploading_bytes = u.uploading_bytes.saturating_sub(row.bytes))?;
         duplicates::release(context, tenant, id.as_bytes())?;

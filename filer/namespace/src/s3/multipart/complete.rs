@@ -20,7 +20,7 @@ use crate::command::{ChunkRef, Context, NewContent};
 use crate::contents::imports::check_import_readable;
 use crate::contents::leaves::row_before;
 use crate::contents::manifest::STRICTEST_ENCRYPTION;
-use crate::contents::{quota, references};
+use crate::contents::{loans, quota, references};
 use crate::limits::{MANIFEST_TTL, MULTIPART_INLINE_PARTS_MAX, UPLOAD_RESULT_RETENTION};
 use crate::rows::{OpResult, Refusal, Rows, refuse};
 use crate::s3::{data, objects};
@@ -100,9 +100,10 @@ pub(super) fn complete(
         }
         _ => PartList::Inline(infos),
     };
+    let had_loan = loans::end(context, tenant, batch.upload.id)?;
     cleanup::close(context, &key, &row)?;
 
-    let MultipartRow { settings, conditions, source_share, .. } = row;
+    let MultipartRow { settings, conditions, source_share, bytes, .. } = row;
     let (encryption, digests) = (settings.encryption, request.digests.clone());
     let object = NewObject {
         key: batch.upload.key.clone(),
@@ -120,6 +121,9 @@ pub(super) fn complete(
         native_md5: None,
     };
     let written = objects::publish(context, &bucket, &object, data, &usage_before).map_err(explain)?;
+    if had_loan {
+        quota::enforce_after_loan(context.batch, tenant, &usage_before, bytes)?;
+    }
 
     let (key, expires_ms) = (schema::result_of(&key), context.expiry_after(UPLOAD_RESULT_RETENTION));
     context.batch.put(schema::expiry(expires_ms, &key), &EmptyValue);

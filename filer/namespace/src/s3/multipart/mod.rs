@@ -127,7 +127,7 @@ impl Bucket {
         if self.route == Route::Mount { self.id } else { self.settings_id }
     }
 
-    fn upload_key(&self, upload: &UploadRef) -> Key {
+    pub(super) fn upload_key(&self, upload: &UploadRef) -> Key {
         let upload =
             UploadRef { key: self.stored_key(&self.settings_key(&upload.key)).into_owned(), id: upload.id };
         schema::upload(self.tenant, self.uploads_id(), &upload)

@@ -12,7 +12,7 @@ use super::{Upload, written};
 use crate::access::buckets::Bucket;
 use crate::command::Context;
 use crate::contents::manifest::drop_content;
-use crate::contents::{duplicates, leaves, open_uploads, quota};
+use crate::contents::{duplicates, leaves, loans, open_uploads, quota};
 use crate::limits::MULTIPART_DIGEST_BYTES_MAX;
 use crate::rows::{OpResult, Order, Rows, RowsError, Walk, read, refuse};
 use crate::s3::data::required_mode;
@@ -54,7 +54,7 @@ pub(crate) fn put_part(
     context.update_usage(tenant, |usage| usage.uploading_bytes = adjusted(usage.uploading_bytes))?;
     upload.row.bytes = adjusted(upload.row.bytes);
     duplicates::count(context, tenant, request.upload.id.as_bytes(), upload.row.bytes, &usage_before)?;
-    quota::enforce(context, tenant, &usage_before)?;
+    loans::take(context, tenant, &upload.key, &path, None)?;
 
     upload.row.revision += 1;
     let (digests, revision) = (request.digests.clone(), upload.row.revision);
@@ -62,6 +62,7 @@ pub(crate) fn put_part(
     let written = written(context, &upload.row);
     context.batch.remove(schema::expiry(upload.row.expires_ms, &upload.key));
     upload.renew(context);
+    quota::enforce(context, tenant, &usage_before)?;
     Ok(written)
 }
 

@@ -50,7 +50,7 @@ impl CheckedObject {
         tenant: TenantId,
         data: (Option<u64>, Chunking),
     ) -> OpResult<UsageRow> {
-        quota::admit(rows, tenant, self.replaced(), self.missing_parents, data.0, data.1)
+        quota::admit(rows, tenant, self.replaced(), self.missing_parents, data.0, data.1, None)
     }
 }
 

@@ -4,6 +4,7 @@
 //! sample hash. `check` asserts a value's encoding and that it decodes again.
 
 use hay_metadata::caller::Connection;
+use hay_metadata::uploads::OtherUploadId;
 
 use crate::schema::tests::events::check_bytes;
 use crate::schema::tests::*;
@@ -135,6 +136,8 @@ fn golden_uploads() {
         CompleteRechunked { upload: id, path: "a".into(), progress, content, client_metadata: "n".into() };
     let parts = vec![ConcatPart { upload: id, progress }];
     let join = JoinUploads { upload: id, file, client_metadata: String::new(), parts, root };
+    let references =
+        AddReferences { manifest: manifest(), first_number: 2, first_offset: 3, chunks: Vec::new() };
     for (request, expected) in [
         (UploadOp::Begin(begin), format!("00 10{M} {sample_file} 01ac02 01 00 00 06")),
         (UploadOp::AddChunks(add_chunks), format!("01 10{M} ac02 0105 01 10{M}")),
@@ -144,6 +147,9 @@ fn golden_uploads() {
         (UploadOp::Join(join), format!("05 10{M} {sample_file} 00 01 10{M}02ac0203 {h}")),
         (UploadOp::CompleteRechunked(rechunked), format!("06 10{M} 0161 02ac0203 02 10{M} {h} 05 ac02 016e")),
         (UploadOp::Forget { upload: id }, format!("07 10{M}")),
+        (UploadOp::AddReferences { upload: id, request: references }, format!("08 10{M} 10{M} 02 03 00")),
+        (UploadOp::AbortOther(OtherUploadId::Multipart(vec![7])), "09 00 0107".to_owned()),
+        (UploadOp::AbortOther(OtherUploadId::Request(manifest())), format!("09 01 10{M}")),
     ] {
         let command = ClientCommand { token, session, sequence: 7, action: Action::Upload(request) };
         let expected = format!("010500{h}10{M}07 0b {expected}").replace(' ', "");
@@ -169,6 +175,22 @@ fn golden_presigned() {
     let command = ClientCommand { token, session, sequence: 7, action: Action::Presigned(event) };
     let expected = format!("010500{}10{M}071003016101ac0200", "ab".repeat(32));
     check(Proposal { wall_ms: 5, op: Op::Client(command) }, &expected);
+}
+
+#[test]
+fn golden_narrow_token() {
+    use hay_metadata::presigned::{PresignedEvent, PresignedMethod};
+    use hay_metadata::scope::{Scope, ScopeAccess, TokenEvent};
+    let (method, access) = (PresignedMethod::Upload, ScopeAccess::Create);
+    let grant = PresignedEvent { id: 3, path: "a".into(), method, expires_ms: 300, is_use: false };
+    let action = Action::NarrowToken(TokenEvent { grant, access, file_bytes_max: 9 });
+    assert_eq!(hex(&postcard::to_vec(&action).unwrap()), "1e03016101ac02000209");
+    // Stored uploads have the id that derives from the scope.
+    let scope = Scope::new(TenantId::from_slice(&[1; 16]).unwrap(), "a", access, 9);
+    let op = Op::Scoped(scope, Box::new(Op::Tick));
+    check(Proposal { wall_ms: 5, op }, "0105368b595430a7548668d109e8b0c8e00cbc01020902");
+    let uploader = scope.uploader(PrincipalId::from_slice(&[2; 16]).unwrap());
+    assert_eq!(hex(uploader.as_bytes()), "2abcfd122bf4458eaa074ff34d1de275");
 }
 
 #[test]
@@ -239,7 +261,7 @@ fn golden_changes() {
     let file = FileSummary { hash: ContentHash([0xab; 32]), size: 300 };
     check(FeedRow { last: 300, expired: 7, ..FeedRow::default() }, "01ac0207");
     let linked = crate::schema::values::LinkedUntil { expiry_ms: 5, return_ms: 6 };
-    check(FeedRow { last: 300, expired: 7, linked }, "02ac02070506");
+    check(FeedRow { last: 300, expired: 7, linked, ..FeedRow::default() }, "02ac02070506");
     let row = |change| ChangeRow {
         ms: 5,
         change,

@@ -1,4 +1,4 @@
-//! The encodings of state-machine version 24.
+//! The encodings of directories' quotas, loans and keys' policies.
 
 use hay_metadata::keys::KeyPolicy;
 use hay_metadata::s3::{ConditionKey, SessionPolicy};
@@ -6,9 +6,18 @@ use hay_metadata::s3::{ConditionKey, SessionPolicy};
 use super::*;
 use crate::schema::directory_quotas::{QuotaRow, in_family, quota};
 use crate::schema::key_policies;
+use crate::schema::loans::{LoanRow, loan};
 
 fn encoded(value: &impl serde::Serialize) -> String {
     hex(&postcard::to_vec(value).unwrap())
+}
+
+#[test]
+fn loans() {
+    let upload = sample_id(hay_common::ids::UploadId::from_random);
+    assert_eq!(hex(&loan(tenant(), upload)), format!("e0{T}{M}"));
+    let row = LoanRow { upload: vec![0x80], path: "a".into(), manifests: vec![manifest()] };
+    check(row, &format!("01018001610110{M}"));
 }
 
 #[test]

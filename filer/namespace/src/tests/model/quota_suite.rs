@@ -10,9 +10,12 @@ use super::s3_suite::DIGESTS;
 use super::undo_suite::{TRASH_ON, restore, step};
 use super::*;
 use crate::command::Condition;
+use crate::rows::entry_at;
 use crate::schema::directory_quotas::{QuotaRow, in_family};
+use crate::schema::loans::LoanRow;
 use crate::schema::s3::multipart::{parts, upload_in};
 use crate::schema::s3::objects::history_in;
+use crate::tree::versioning::native::versioning_at;
 
 /// `versions` has versioning.
 const BUCKETS: [&str; 3] = ["plain", "claims", "versions"];
@@ -37,6 +40,35 @@ fn total_bytes(chunks: &[Chunk]) -> u64 {
     chunks.iter().map(|chunk| u64::from(chunk.size)).sum()
 }
 
+/// The bytes of the resumable or multipart upload with this key.
+fn upload_bytes(all: &MemoryRows, upload: &[u8]) -> u64 {
+    if upload[0] == Family::Upload as u8 {
+        return total_bytes(&received(all, upload));
+    }
+    let (_, id) = upload_in(upload).unwrap();
+    let part_rows = all.range(parts(tenant_in_key(upload), id));
+    part_rows.map(|(_, part)| PartRow::decode(part).unwrap().content.size()).sum()
+}
+
+fn loans_in(all: &MemoryRows, directory: &str) -> impl Iterator<Item = LoanRow> {
+    let loans = rows_of::<LoanRow>(all, Family::Loan).into_iter().map(|(_, loan)| loan);
+    loans.filter(move |loan| loan.path.starts_with(directory))
+}
+
+/// What the uploads in a directory borrow: for each path, the largest upload, up to the file that it would remove.
+fn borrowed(all: &MemoryRows, tenant: TenantId, directory: &str) -> u64 {
+    let mut by_path = BTreeMap::<String, u64>::new();
+    for loan in loans_in(all, directory) {
+        let Some(file) = entry_at(all, tenant, &loan.path).unwrap() else { continue };
+        let versioning = versioning_at(all, tenant, &loan.path).unwrap();
+        if versioning != Versioning::Enabled && file.version.is_none() {
+            let largest = by_path.entry(loan.path).or_default();
+            *largest = upload_bytes(all, &loan.upload).min(file.content.size()).max(*largest);
+        }
+    }
+    by_path.values().sum()
+}
+
 /// Adds up a directory from its visible paths, parts and chunks, none of which the counter reads.
 fn recount(all: &MemoryRows, tenant: TenantId, directory: &str) -> u64 {
     let mut sum = 0;
@@ -56,15 +88,16 @@ fn recount(all: &MemoryRows, tenant: TenantId, directory: &str) -> u64 {
     }
     for (key, _) in rows_of::<MultipartRow>(all, Family::Multipart) {
         let Some(bucket) = bucket_of(all, &key) else { continue };
-        let (object, id) = upload_in(&key).unwrap();
-        let sizes =
-            all.range(parts(tenant, id)).map(|(_, part)| PartRow::decode(part).unwrap().content.size());
-        add(&key, format!("{bucket}/{object}").as_bytes(), sizes.sum());
+        let (object, _) = upload_in(&key).unwrap();
+        add(&key, format!("{bucket}/{object}").as_bytes(), upload_bytes(all, &key));
     }
     sum
 }
 
 pub(super) fn audit_quotas(all: &MemoryRows) {
+    for loan in loans_in(all, "") {
+        assert!(all.contains_key(&loan.upload), "{loan:?} outlives its upload");
+    }
     let quotas = rows_of::<QuotaRow>(all, Family::DirectoryQuota);
     let counting = quotas.iter().filter(|(_, row)| row.next.is_some());
     let scans = all.range(keys::all(Family::QuotaScan)).map(|(key, _)| key.clone());
@@ -281,7 +314,10 @@ impl QuotaHistory<'_> {
         let states = [with_visible_paths(stored), with_visible_paths(&unlimited)];
         let is_exceeded = |row: &QuotaRow| {
             let [before, after] = states.each_ref().map(|all| recount(all, tenant_id(1), &row.path));
-            after > before.max(row.limit_bytes)
+            // The file of an upload that could borrow is checked like a new write.
+            let ended = loans_in(&states[0], &row.path).filter(|loan| !states[1].contains_key(&loan.upload));
+            let repaid: u64 = ended.map(|loan| upload_bytes(&states[0], &loan.upload)).sum();
+            after + repaid > before && after > row.limit_bytes + borrowed(&states[1], tenant_id(1), &row.path)
         };
         quotas.into_iter().map(|(_, row)| row).filter(is_exceeded).collect()
     }

@@ -4,10 +4,13 @@
 use hay_common::ids::UploadId;
 use hay_metadata::s3::*;
 
+use self::model::{Data, Model, Upload, Write};
 use super::follower::Follower;
 use super::upload_history::part;
 use super::*;
 use crate::limits::{LOG_TIME_JUMP_MAX, MULTIPART_IDLE_MAX, UPLOAD_RESULT_RETENTION};
+
+mod model;
 
 const BUCKET: &str = "bucket";
 /// The key of the bucket's tenant. The administrator's tenant cannot be deleted, so the bucket is in another.
@@ -26,67 +29,6 @@ fn owner() -> TenantId {
 
 fn request<Op>(op: Op) -> BucketRequest<Op> {
     BucketRequest { bucket: BUCKET.to_owned(), context: RequestContext::default(), op }
-}
-
-/// The data of a version or a part.
-#[derive(Debug, Clone)]
-struct Data {
-    /// Copies of an object have the same value. They share a manifest, which holds its references once.
-    origin: u128,
-    chunks: Vec<Chunk>,
-    part_sizes: Vec<u64>,
-}
-
-impl Data {
-    fn size(&self) -> u64 {
-        self.chunks.iter().map(|chunk| u64::from(chunk.size)).sum()
-    }
-}
-
-struct Upload {
-    name: UploadRef,
-    parts: BTreeMap<u16, Data>,
-    expires_ms: u64,
-}
-
-/// The reference model of the bucket.
-#[derive(Default)]
-struct Model {
-    versioning: Versioning,
-    /// Each key's versions, oldest first. A delete marker has no data.
-    versions: BTreeMap<&'static str, Vec<(VersionId, Option<Data>)>>,
-    folders: BTreeSet<&'static str>,
-    uploads: Vec<Upload>,
-}
-
-impl Model {
-    fn current(&self, key: &str) -> Option<&Data> {
-        self.versions.get(key)?.last()?.1.as_ref()
-    }
-
-    fn all_versions(&self) -> Vec<(&'static str, VersionId, Option<Data>)> {
-        let mut all = Vec::new();
-        for (key, versions) in &self.versions {
-            all.extend(versions.iter().rev().map(|(id, data)| (*key, *id, data.clone())));
-        }
-        all
-    }
-
-    fn all_data(&self) -> impl Iterator<Item = &Data> {
-        let of_versions = self.versions.values().flatten().filter_map(|(_, data)| data.as_ref());
-        of_versions.chain(self.uploads.iter().flat_map(|upload| upload.parts.values()))
-    }
-
-    /// The bytes that a new version of `key` frees.
-    fn replaced_bytes(&self, key: &str) -> u64 {
-        let mut versions = self.versions.get(key).into_iter().flatten();
-        let null = versions.find(|(id, _)| *id == VersionId::Null && self.versioning != Versioning::Enabled);
-        null.and_then(|(_, data)| data.as_ref()).map_or(0, Data::size)
-    }
-
-    fn remove(&mut self, key: &'static str, version: VersionId) {
-        self.versions.entry(key).or_default().retain(|(id, _)| *id != version);
-    }
 }
 
 /// One random history.
@@ -249,10 +191,14 @@ impl<'e> S3History<'e> {
         }
     }
 
-    /// Asserts that a write is refused exactly if it exceeds the quota. Returns whether it was accepted.
-    fn is_accepted(&self, result: Result<(), S3Code>, added: u64, freed: u64) -> bool {
+    fn is_within_quota(&self, write: Write<'_>, added: u64, freed: u64) -> bool {
         let used: u64 = self.model.all_data().map(Data::size).sum();
-        let fits = added <= freed || self.quota_bytes.is_none_or(|max| used + added - freed <= max);
+        self.quota_bytes.is_none_or(|max| used + added - freed <= max + self.model.borrowed_after(write))
+    }
+
+    /// Asserts that a write is refused exactly if it exceeds the quota. Returns whether it was accepted.
+    fn is_accepted(&self, result: Result<(), S3Code>, write: Write<'_>, added: u64, freed: u64) -> bool {
+        let fits = added <= freed || self.is_within_quota(write, added, freed);
         assert_eq!(result, if fits { Ok(()) } else { Err(S3Code::QuotaExceeded) });
         fits
     }
@@ -273,7 +219,12 @@ impl<'e> S3History<'e> {
                 let target = WriteTarget { key: key.to_owned(), upload, wants_encryption: false };
                 let add = AddReferences { manifest: id, first_number: 0, first_offset: 0, chunks: refs };
                 let result = self.write(S3Write::AddChunks(target, add));
-                if !self.is_accepted(result, size, 0) {
+                let uploads = &self.model.uploads;
+                let write = match uploads.iter().position(|open| Some(open.name.id) == upload) {
+                    Some(index) => Write::Part { index, size: uploads[index].size() + size },
+                    None => Write::Chunks,
+                };
+                if !self.is_accepted(result, write, size, 0) {
                     return None;
                 }
                 NewContent::Manifest { id, root: content_hash(&data.chunks), chunk_count: count, size }
@@ -301,7 +252,8 @@ impl<'e> S3History<'e> {
     }
 
     fn record_put(&mut self, key: &'static str, data: Data, result: Result<(), S3Code>) {
-        if self.is_accepted(result, data.size(), self.model.replaced_bytes(key)) {
+        let size = data.size();
+        if self.is_accepted(result, Write::Object { key, size }, size, self.model.replaced_bytes(key)) {
             self.record(key, Some(data));
         }
     }
@@ -404,7 +356,7 @@ impl<'e> S3History<'e> {
             let create =
                 CreateUpload { upload: name.clone(), settings: ObjectSettings::default(), checksum: None };
             self.write(S3Write::Multipart(MultipartWrite::Create(create))).unwrap();
-            self.model.uploads.push(Upload { name, parts: BTreeMap::new(), expires_ms });
+            self.model.uploads.push(Upload { name, parts: BTreeMap::new(), expires_ms, has_loan: false });
         }
         let upload = self.model.uploads[index].name.clone();
         for number in 1..=self.rng.random_range(0..7) {
@@ -417,7 +369,10 @@ impl<'e> S3History<'e> {
             };
             let result = self.write(S3Write::PutPart(part));
             let freed = self.model.uploads[index].parts.get(&number).map_or(0, Data::size);
-            if self.is_accepted(result, data.size(), freed) {
+            let size = self.model.uploads[index].size() + data.size() - freed;
+            if self.is_accepted(result, Write::Part { index, size }, data.size(), freed) {
+                let takes_loan = self.quota_bytes.is_some() && self.model.lendable_bytes(&upload.key) > 0;
+                self.model.uploads[index].has_loan |= takes_loan;
                 self.model.uploads[index].parts.insert(number, data);
                 self.model.uploads[index].expires_ms = expires_ms;
             }
@@ -444,7 +399,12 @@ impl<'e> S3History<'e> {
         let key = KEYS.into_iter().find(|key| *key == upload.key).unwrap();
         let mut last_batch = ChunkBatch { upload, revision: open.revision, parts, skip: 0 };
         let manifest = ManifestId::from_random(data.origin);
-        if data.chunks.len() > 1 && !is_too_small && self.rng.random() {
+        let expected = match is_too_small {
+            true => Err(S3Code::EntityTooSmall),
+            false if self.completion_fits(key, data.size()) => Ok(()),
+            false => Err(S3Code::QuotaExceeded),
+        };
+        if data.chunks.len() > 1 && expected.is_ok() && self.rng.random() {
             self.write(S3Write::Multipart(MultipartWrite::Assemble(manifest, last_batch.clone()))).unwrap();
             check_invariants(self.engine);
             last_batch.skip = data.chunks.len() as u32;
@@ -454,12 +414,19 @@ impl<'e> S3History<'e> {
         let complete =
             CompleteMultipart { last_batch, manifest, root, digests, condition, entry_id, directory_seed };
         let result = self.write(S3Write::Multipart(MultipartWrite::Complete(complete)));
-        // The parts already count against the quota, so it never refuses a completion.
-        assert_eq!(result, if is_too_small { Err(S3Code::EntityTooSmall) } else { Ok(()) });
-        if !is_too_small {
+        assert_eq!(result, expected);
+        if expected.is_ok() {
             self.model.uploads.remove(0);
             self.record(key, Some(data));
         }
+    }
+
+    /// The oldest upload's parts have already fitted the quota, unless they could borrow.
+    fn completion_fits(&self, key: &str, size: u64) -> bool {
+        let (upload, replaced) = (&self.model.uploads[0], self.model.replaced_bytes(key));
+        !upload.has_loan
+            || size <= replaced
+            || self.is_within_quota(Write::Completion { key, size }, size, replaced + upload.size())
     }
 
     fn abort(&mut self) {

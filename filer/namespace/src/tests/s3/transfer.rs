@@ -35,7 +35,8 @@ fn check_write(s3: &S3World, token: TokenHash, wants_encryption: bool) -> Result
 
 /// Whether content 1 need not be uploaded.
 fn is_owned(s3: &S3World, token: TokenHash, wants_encryption: bool) -> Result<bool, S3Code> {
-    let (hashes, incoming) = (vec![chunk(1).hash], IncomingBytes { bytes: 101, replaces: true });
+    let (hashes, incoming) =
+        (vec![chunk(1).hash], IncomingBytes { bytes: 101, replaces: true, may_borrow: false });
     let op = S3Read::FindOwned { target: target(wants_encryption), hashes, incoming };
     s3.read_as(token, BUCKET, op).map(|found: OwnedContents| found.owned[0])
 }

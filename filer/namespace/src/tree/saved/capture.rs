@@ -18,7 +18,7 @@ use crate::command::Context;
 use crate::contents::manifest::release_content;
 use crate::contents::{encryption, quota};
 use crate::limits::{CAPTURES_MAX, SNAPSHOTS_MAX, TENANT_BYTES_MAX};
-use crate::rows::{OpResult, RenameOverlay, Rows, RowsError, refuse};
+use crate::rows::{OpResult, RenameOverlay, Rows, RowsError, refuse, unless_refused};
 use crate::schema::keys::{self, Family, ID_BYTES, Key};
 use crate::schema::saved::{self, CAPTURE, Capture, SetRow};
 use crate::schema::values::{EntryRow, Row};
@@ -114,7 +114,8 @@ fn fits(context: &Context<'_, '_>, tenant: TenantId, added: Totals) -> Result<bo
     let before = quota::usage(context.batch, tenant)?;
     let mut after = before;
     adjust(&mut after, Totals::plus, added);
-    Ok(after.logical_bytes <= TENANT_BYTES_MAX && quota::check_hard_limits(&before, &after).is_ok())
+    let checked = unless_refused(quota::check_hard_limits(context.batch, tenant, &before, &after, None))?;
+    Ok(after.logical_bytes <= TENANT_BYTES_MAX && checked.is_some())
 }
 
 /// Ends every command: saves the entries that it has changed ahead of a cursor, and only then releases their contents.
