@@ -308,12 +308,16 @@ const _: () = assert!(CHANGES_POLL_INTERVAL.as_millis() * 2 < CHANGES_WAITER_TTL
 /// Delay after the first change, so that further changes can be returned in the same page.
 pub const CHANGES_BATCH_DELAY: Duration = Duration::from_millis(20);
 
-/// How often the leader looks for changed webhook targets and new rules.
+/// How often the leader looks for changed webhook targets and open cursors.
 pub const WEBHOOK_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How often a moving webhook cursor is stored. A crash repeats the events of this long.
 pub const WEBHOOK_CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
 /// Concurrent requests to one webhook target, each for another tree.
 pub const WEBHOOK_REQUESTS_MAX: usize = 8;
+/// Trees whose feeds are followed for one webhook target at once. Further ones take turns.
+pub const WEBHOOK_TASKS_MAX: usize = 1_000;
+/// Consecutive failed requests after which a tree's turn ends.
+pub const WEBHOOK_TURN_FAILURES_MAX: u32 = 10;
 /// Time for a webhook target to answer.
 pub const WEBHOOK_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delays between the requests to a failing webhook target.

@@ -8,12 +8,15 @@ use std::collections::HashMap;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use hay_namespace::schema::keys::Key;
+use hay_namespace::schema::keys::{Family, Key};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
 /// Rows as a reader saw them. `None` means that the row was absent.
 pub(crate) type ObservedRows = Vec<(Key, Option<Vec<u8>>)>;
+
+/// Stands for all cursors of webhooks, whose keys are not known in advance. Only an embedded engine reports them.
+pub(crate) const ANY_WEBHOOK_CURSOR: &[u8] = &[Family::WebhookCursor as u8];
 
 /// The registry of watched rows.
 #[derive(Default)]
@@ -68,6 +71,11 @@ impl RowWatches {
             return;
         }
         for (key, value) in current {
+            if key.strip_prefix(ANY_WEBHOOK_CURSOR).is_some_and(|rest| !rest.is_empty())
+                && let Some(cursors) = rows.get(ANY_WEBHOOK_CURSOR)
+            {
+                cursors.changed.send_replace(());
+            }
             if let Some(row) = rows.get_mut(key).filter(|row| row.value.as_deref() != value) {
                 row.value = value.map(<[u8]>::to_vec);
                 row.changed.send_replace(());

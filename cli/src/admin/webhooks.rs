@@ -91,6 +91,7 @@ Examples:
   hay webhook rule set index /documents --target indexer
   hay webhook rule set thumbnails /photos --target resizer \\
       --event 's3:ObjectCreated:*' --suffix .jpg
+  hay webhook rule set everything / --target backend --all-tenants
 
 The rule replaces the directory's rule of the same name. It stays at its path if the directory is deleted or
 renamed.")]
@@ -102,7 +103,11 @@ renamed.")]
         /// Target name; `hay webhook rule list` shows the available ones
         #[arg(long, value_name = "NAME")]
         target: String,
-        /// An S3 event type, such as s3:ObjectCreated:* or s3:ObjectRemoved:*. Can be repeated [default: all]
+        /// Apply the rule to every tenant and shared namespace, present and future (administrators only)
+        #[arg(long)]
+        all_tenants: bool,
+        /// An event type, such as s3:ObjectCreated:* or s3:Quota:*. Can be repeated [default: all events of files,
+        /// and with --all-tenants those of quotas]
         #[arg(long = "event", value_name = "TYPE")]
         events: Option<Vec<String>>,
         /// Only paths that start with this, relative to the directory
@@ -118,6 +123,9 @@ renamed.")]
         /// List only the rules at and below this directory
         #[arg(default_value = "/")]
         path: String,
+        /// List the rules for all tenants instead (administrators only)
+        #[arg(long)]
+        all_tenants: bool,
     },
     /// Delete a rule. Its earlier events are still delivered
     #[command(after_help = "Example:\n  hay webhook rule delete index /documents")]
@@ -126,6 +134,9 @@ renamed.")]
         name: String,
         /// The rule's directory
         path: String,
+        /// Delete a rule for all tenants (administrators only)
+        #[arg(long)]
+        all_tenants: bool,
         /// Show the rule without deleting it
         #[arg(long)]
         dry_run: bool,
@@ -206,7 +217,10 @@ async fn delete_target(
     let target = target.ok_or_else(|| {
         not_found(format!("webhook target {name:?} not found; see `hay webhook target list`"))
     })?;
-    let users = pluralize(target.used_by.into(), "tenant", "tenants");
+    let users = match target.has_rule_for_all_tenants {
+        true => "all tenants".to_owned(),
+        false => pluralize(target.used_by.into(), "tenant", "tenants"),
+    };
     let summary = format!("target {name} with the rules and undelivered events of {users}");
     if !dry_run {
         let no_terminal =
@@ -220,29 +234,30 @@ async fn delete_target(
 }
 
 async fn run_rule(command: RuleCommand, context: &Context) -> Result<Exit, CommandError> {
-    let (RuleCommand::Set { path, .. } | RuleCommand::List { path } | RuleCommand::Delete { path, .. }) =
-        &command;
-    let path = &RemotePath::parse_argument(path)?;
+    let (RuleCommand::Set { path, all_tenants, .. }
+    | RuleCommand::List { path, all_tenants }
+    | RuleCommand::Delete { path, all_tenants, .. }) = &command;
+    let place = RulePlace { path: RemotePath::parse_argument(path)?, all_tenants: *all_tenants };
     let summary = |rule: &api::WebhookRule| {
-        text(format_args!("rule {} from {} to target {}", rule.name, rule.path, rule.target))
+        let trees = if place.all_tenants { " of all tenants" } else { "" };
+        text(format_args!("rule {} from {}{trees} to target {}", rule.name, rule.path, rule.target))
     };
     match command {
-        RuleCommand::Set { name, target, events, prefix, suffix, .. } => {
+        RuleCommand::Set { name, target, all_tenants, events, prefix, suffix, .. } => {
             let (prefix, suffix) = (prefix.unwrap_or_default(), suffix.unwrap_or_default());
+            let path = place.path.absolute();
             let request =
-                api::SetWebhookRuleRequest { name, path: path.absolute(), target, events, prefix, suffix };
+                api::SetWebhookRuleRequest { name, path, target, all_tenants, events, prefix, suffix };
             context.client.set_webhook_rule(&request).await?;
-            print(context.out, &find_rule(&request.name, path, context).await?, |rule| {
+            print(context.out, &place.find(&request.name, context).await?, |rule| {
                 format!("set {}", summary(rule))
             })
         }
-        RuleCommand::List { .. } => {
-            print(context.out, &context.client.webhook_rules(path).await?, rule_table)
-        }
+        RuleCommand::List { .. } => print(context.out, &place.list(context).await?, rule_table),
         RuleCommand::Delete { name, dry_run, .. } => {
-            let rule = find_rule(&name, path, context).await?;
+            let rule = place.find(&name, context).await?;
             if !dry_run {
-                context.client.delete_webhook_rule(path, &name).await?;
+                place.delete(&name, context).await?;
             }
             print(context.out, &json!({ "dry_run": dry_run, "rule": rule }), |_| {
                 format!("{} {}", deleted(dry_run), summary(&rule))
@@ -251,17 +266,39 @@ async fn run_rule(command: RuleCommand, context: &Context) -> Result<Exit, Comma
     }
 }
 
-async fn find_rule(
-    name: &str,
-    path: &RemotePath,
-    context: &Context,
-) -> Result<api::WebhookRule, CommandError> {
-    let mut rules = context.client.webhook_rules(path).await?.rules.into_iter();
-    rules
-        .find(|rule| rule.name == name && rule.path.trim_matches('/') == path.as_str().trim_matches('/'))
-        .ok_or_else(|| {
-            not_found(format!("{} has no rule {name:?}; see `hay webhook rule list`", path.display()))
+/// A directory of one tree, or of all.
+struct RulePlace {
+    path: RemotePath,
+    all_tenants: bool,
+}
+
+impl RulePlace {
+    async fn list(&self, context: &Context) -> Result<api::WebhookRules, CommandError> {
+        Ok(match self.all_tenants {
+            true => context.client.webhook_rules_for_all(&self.path).await?,
+            false => context.client.webhook_rules(&self.path).await?,
         })
+    }
+
+    async fn delete(&self, name: &str, context: &Context) -> Result<(), CommandError> {
+        match self.all_tenants {
+            true => context.client.delete_webhook_rule_for_all(&self.path, name).await?,
+            false => context.client.delete_webhook_rule(&self.path, name).await?,
+        }
+        Ok(())
+    }
+
+    async fn find(&self, name: &str, context: &Context) -> Result<api::WebhookRule, CommandError> {
+        let directory = self.path.as_str().trim_matches('/');
+        let mut rules = self.list(context).await?.rules.into_iter();
+        rules.find(|rule| rule.name == name && rule.path.trim_matches('/') == directory).ok_or_else(|| {
+            let flag = if self.all_tenants { " --all-tenants" } else { "" };
+            not_found(format!(
+                "{} has no rule {name:?}; see `hay webhook rule list{flag}`",
+                self.path.display()
+            ))
+        })
+    }
 }
 
 fn rule_table(found: &api::WebhookRules) -> String {

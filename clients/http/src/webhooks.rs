@@ -32,6 +32,18 @@ impl Client {
         self.call(route(&api::LIST_WEBHOOK_RULES).query("path", path.as_str())).await
     }
 
+    /// Like [`Client::webhook_rules`], for the administrators' rules for all tenants.
+    pub async fn webhook_rules_for_all(&self, path: &RemotePath) -> Result<api::WebhookRules, ApiError> {
+        self.call(route(&api::LIST_WEBHOOK_RULES).query("path", path.as_str()).query("all_tenants", true))
+            .await
+    }
+
+    /// Deletes a rule for all tenants, if it exists.
+    pub async fn delete_webhook_rule_for_all(&self, path: &RemotePath, name: &str) -> Result<(), ApiError> {
+        let rule = route(&api::DELETE_WEBHOOK_RULE).query("path", path.as_str()).query("name", name);
+        self.mutate(rule.query("all_tenants", true)).await
+    }
+
     /// Creates or replaces a rule.
     pub async fn set_webhook_rule(&self, request: &api::SetWebhookRuleRequest) -> Result<(), ApiError> {
         self.mutate(route(&api::SET_WEBHOOK_RULE).json(request)).await

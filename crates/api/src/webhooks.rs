@@ -36,8 +36,10 @@ pub struct WebhookTarget {
     pub url: String,
     /// The tenants and shared namespaces that may use the target. Null if all may.
     pub tenants: Option<Vec<String>>,
-    /// The number of tenants and shared namespaces that have rules for it.
+    /// The number of tenants and shared namespaces that have rules of their own for it.
     pub used_by: u32,
+    /// Whether a rule for all tenants sends to it.
+    pub has_rule_for_all_tenants: bool,
     /// The maximum number of events in a request.
     pub batch_events: u32,
     /// Whether delivery is paused because the store was restored.
@@ -89,7 +91,11 @@ pub struct SetWebhookRuleRequest {
     pub path: String,
     /// The name of a webhook target.
     pub target: String,
-    /// S3 event types, such as `s3:ObjectCreated:*`. Default: all.
+    /// Applies the rule to `path` in every tenant and shared namespace, present and future. Administrators only.
+    #[serde(default)]
+    pub all_tenants: bool,
+    /// Event types, such as `s3:ObjectCreated:*`. Default: all events of files, and with `all_tenants` also
+    /// `s3:Quota:*`.
     pub events: Option<Vec<String>>,
     /// Selects the paths that start with this, relative to the directory.
     #[serde(default)]

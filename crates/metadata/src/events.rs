@@ -4,7 +4,7 @@
 use hay_common::ids::TenantId;
 use serde::{Deserialize, Serialize};
 
-/// The events that exist. A rule names them with the prefix `s3:`.
+/// The events of files. A rule names them with the prefix `s3:`.
 pub const EVENT_NAMES: [&str; 10] = [
     "ObjectCreated:Put",
     "ObjectCreated:Post",
@@ -18,7 +18,11 @@ pub const EVENT_NAMES: [&str; 10] = [
     "LifecycleExpiration:DeleteMarkerCreated",
 ];
 
-/// Whether a pattern such as `s3:ObjectCreated:*` selects one of [`EVENT_NAMES`].
+/// The events of a tree's quota, which S3 does not have.
+pub const QUOTA_EVENT_NAMES: [&str; 4] =
+    ["Quota:SoftLimitExceeded", "Quota:SoftLimitCleared", "Quota:HardLimitNear", "Quota:HardLimitCleared"];
+
+/// Whether a pattern such as `s3:ObjectCreated:*` selects an event.
 pub fn selects(pattern: &str, event: &str) -> bool {
     pattern.strip_prefix("s3:").is_some_and(|pattern| match pattern.strip_suffix(":*") {
         Some(group) => event.split(':').next() == Some(group),
@@ -72,7 +76,8 @@ pub struct SetTarget {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum EventChange {
     SetTarget(SetTarget),
-    /// Also deletes the target's rules and its undelivered events.
+    /// Also deletes the target's rules and its undelivered events. If many trees use it, this must be repeated until the
+    /// target is gone.
     DeleteTarget {
         name: String,
     },
@@ -84,6 +89,15 @@ pub enum EventChange {
     },
     DeleteRule {
         tree: Option<TenantId>,
+        directory: String,
+        name: String,
+    },
+    /// Sets a rule on `directory` in every tree, present and future.
+    SetRuleForAll {
+        directory: String,
+        rule: EventRule,
+    },
+    DeleteRuleForAll {
         directory: String,
         name: String,
     },
@@ -110,8 +124,10 @@ pub struct TargetInfo {
     pub salt: u128,
     /// Whether the metadata was restored since the target was created or resumed.
     pub is_paused: bool,
-    /// The number of trees that deliver to it.
+    /// The number of trees that have rules of their own for it.
     pub trees: u32,
+    /// Whether a rule for all trees names it.
+    pub has_rule_for_all: bool,
     pub status: DeliveryStatus,
 }
 

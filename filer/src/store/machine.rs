@@ -173,7 +173,8 @@ impl StateMachine for Machine {
         if is_invalidated {
             self.shared.cache.enable();
         }
-        let watches = DEPENDENCY_FAMILIES.into_iter().flat_map(|family| changes.range(keys::all(family)));
+        let families = DEPENDENCY_FAMILIES.into_iter().chain([keys::Family::WebhookCursor]);
+        let watches = families.flat_map(|family| changes.range(keys::all(family)));
         self.shared.watches.report(watches.map(|(key, value)| (key, value.as_deref())));
         self.last_batch = Some((proposals, changes));
         Ok(replies)

@@ -20,7 +20,8 @@ use crate::message::reply::HttpError;
 use crate::message::request::path::TreePath;
 use crate::outbound::trusted;
 
-const ALL_EVENTS: [&str; 3] = ["s3:ObjectCreated:*", "s3:ObjectRemoved:*", "s3:LifecycleExpiration:*"];
+const FILE_EVENTS: [&str; 3] = ["s3:ObjectCreated:*", "s3:ObjectRemoved:*", "s3:LifecycleExpiration:*"];
+const QUOTA_EVENTS: &str = "s3:Quota:*";
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![
@@ -71,6 +72,7 @@ fn target_json(target: TargetInfo) -> api::WebhookTarget {
             Audience::Only(names) => Some(names),
         },
         used_by: target.trees,
+        has_rule_for_all_tenants: target.has_rule_for_all,
         batch_events: target.batch_events,
         paused: target.is_paused,
         problem: target.status.problem,
@@ -131,8 +133,24 @@ async fn secret(call: Call<'_>) -> Result<api::WebhookSecret, HttpError> {
 }
 
 async fn delete_target(call: Call<'_>) -> Result<(), HttpError> {
-    let name = call.name.to_owned();
-    commit(call.app, &call.caller, EventChange::DeleteTarget { name }).await
+    // One command removes the rules of a limited number of trees, and the last removes the target.
+    loop {
+        commit(call.app, &call.caller, EventChange::DeleteTarget { name: call.name.to_owned() }).await?;
+        if targets(call.app, &call.caller).await?.iter().all(|target| target.name != call.name) {
+            return Ok(());
+        }
+    }
+}
+
+/// Parses the directory of a rule for all tenants.
+fn directory_of_all(path: &str) -> Result<TreePath, Failure> {
+    let path = TreePath::parse_unencoded(path)?;
+    if path.tenant().is_some() || path.is_address() {
+        return Err(invalid(
+            "the path of a rule for all tenants cannot name a tenant, a snapshot or the trash; use `/` or a directory",
+        ));
+    }
+    Ok(path.into_directory())
 }
 
 /// Returns the directory, and the caller in its tree.
@@ -142,8 +160,12 @@ async fn open(app: &App, caller: Authenticated, path: &str) -> Result<(TreePath,
 }
 
 async fn list_rules(call: Call<'_>) -> Result<api::WebhookRules, HttpError> {
-    let (path, caller) = open(call.app, call.caller, call.query.text(api::PATH)).await?;
-    let found = call.app.deps.filer.call(token(&caller), requests::EventRules {}).await?;
+    let (path, all_tenants) = (call.query.text(api::PATH), call.query.flag(api::RULES_FOR_ALL));
+    let (path, caller) = match all_tenants {
+        true => (directory_of_all(path)?, call.caller),
+        false => open(call.app, call.caller, path).await?,
+    };
+    let found = call.app.deps.filer.call(token(&caller), requests::EventRules { all_tenants }).await?;
     let rule_json = |info: RuleInfo| {
         let EventRule { name, target, arn, events, prefix, suffix } = info.rule;
         let path = format!("/{}{}", path.tree_prefix(), info.directory);
@@ -164,28 +186,29 @@ async fn list_rules(call: Call<'_>) -> Result<api::WebhookRules, HttpError> {
 }
 
 async fn set_rule(call: Call<'_>, body: api::SetWebhookRuleRequest) -> Result<(), HttpError> {
-    let api::SetWebhookRuleRequest { name, path, target, events, prefix, suffix } = body;
+    let api::SetWebhookRuleRequest { name, path, target, all_tenants, events, prefix, suffix } = body;
     if prefix.starts_with('/') {
         return Err(invalid("the prefix is relative to the directory; remove its leading slash").into());
     }
-    let (path, in_tree) = open(call.app, call.caller, &path).await?;
-    let events = events.unwrap_or_else(|| ALL_EVENTS.map(str::to_owned).into());
+    let default_events = FILE_EVENTS.into_iter().chain(all_tenants.then_some(QUOTA_EVENTS));
+    let events = events.unwrap_or_else(|| default_events.map(str::to_owned).collect());
     let rule = EventRule { name, target, arn: None, events, prefix, suffix };
-    commit(
-        call.app,
-        &call.caller,
-        EventChange::SetRule { tree: in_tree.tree(), directory: path.into_string(), rule },
-    )
-    .await
+    let change = if all_tenants {
+        EventChange::SetRuleForAll { directory: directory_of_all(&path)?.into_string(), rule }
+    } else {
+        let (path, in_tree) = open(call.app, call.caller, &path).await?;
+        EventChange::SetRule { tree: in_tree.tree(), directory: path.into_string(), rule }
+    };
+    commit(call.app, &call.caller, change).await
 }
 
 async fn delete_rule(call: Call<'_>) -> Result<(), HttpError> {
-    let name = call.query.text(api::RULE_NAME).to_owned();
-    let (path, in_tree) = open(call.app, call.caller, call.query.text(api::PATH)).await?;
-    commit(
-        call.app,
-        &call.caller,
-        EventChange::DeleteRule { tree: in_tree.tree(), directory: path.into_string(), name },
-    )
-    .await
+    let (name, path) = (call.query.text(api::RULE_NAME).to_owned(), call.query.text(api::PATH));
+    let change = if call.query.flag(api::RULES_FOR_ALL) {
+        EventChange::DeleteRuleForAll { directory: directory_of_all(path)?.into_string(), name }
+    } else {
+        let (path, in_tree) = open(call.app, call.caller, path).await?;
+        EventChange::DeleteRule { tree: in_tree.tree(), directory: path.into_string(), name }
+    };
+    commit(call.app, &call.caller, change).await
 }

@@ -11,6 +11,8 @@ const RULE_DIRECTORY: Parameter = PATH.describe("The directory. Default: the roo
 pub const ENCLOSING: Parameter =
     Parameter::flag("enclosing", "Also finds the quota of a readable directory above it.");
 pub const RULE_NAME: Parameter = Parameter::text("name", "The rule's name.").required();
+pub const RULES_FOR_ALL: Parameter =
+    Parameter::flag("all_tenants", "Selects the rules for all tenants. Administrators only.");
 
 pub static LIST_BUCKETS: Endpoint<(), BucketPage> =
     Endpoint::get("/api/nfs/buckets", "listBuckets", AccessLevel::Authenticated)
@@ -136,7 +138,7 @@ pub static DELETE_WEBHOOK_TARGET: Endpoint<(), ()> =
 pub static LIST_WEBHOOK_RULES: Endpoint<(), WebhookRules> =
     Endpoint::get("/api/nfs/webhooks/rules", "listWebhookRules", AccessLevel::Tenant)
         .summary("Lists the event rules at and below a directory, and the targets that they can use.")
-        .query(&[RULE_DIRECTORY]);
+        .query(&[RULE_DIRECTORY, RULES_FOR_ALL]);
 
 pub static SET_WEBHOOK_RULE: Endpoint<SetWebhookRuleRequest, ()> =
     Endpoint::put("/api/nfs/webhooks/rules", "setWebhookRule", AccessLevel::TenantWriter)
@@ -146,4 +148,4 @@ pub static SET_WEBHOOK_RULE: Endpoint<SetWebhookRuleRequest, ()> =
 pub static DELETE_WEBHOOK_RULE: Endpoint<(), ()> =
     Endpoint::delete("/api/nfs/webhooks/rules", "deleteWebhookRule", AccessLevel::TenantWriter)
         .summary("Deletes an event rule, if it exists. Its earlier events are still delivered.")
-        .query(&[RULE_DIRECTORY, RULE_NAME]);
+        .query(&[RULE_DIRECTORY, RULE_NAME, RULES_FOR_ALL]);

@@ -6,6 +6,8 @@ use std::time::Duration;
 use hay_common::ids::TenantId;
 use hay_metadata::labels::NewLabels;
 use hay_metadata::leases::WriteOptions;
+use hay_metadata::scope::Scope;
+use hay_metadata::tenants::Quota;
 
 use crate::command::{Caller, Details, TokenHash};
 use crate::limits::{LOG_TIME_LEAD_MAX, TIMESTAMP_LEAD_MAX};
@@ -34,6 +36,8 @@ pub(crate) struct Context<'c, 'b> {
     pub version: u8,
     /// See [`LogTimeRow::ship_epoch`].
     pub ship_epoch: Option<u64>,
+    /// See [`LogTimeRow::rules_epoch`].
+    pub rules_epoch: u64,
     /// The caller's token and request id, for commands that are audited.
     pub audited_caller: Option<(TokenHash, Option<u64>)>,
     /// Whether the command may reference other tenants' copies. See [`crate::contents::cross_tenant`].
@@ -50,6 +54,8 @@ pub(crate) struct Context<'c, 'b> {
     pub client_address: Option<IpAddr>,
     /// Whether the command comes from the holder of a link that the caller created.
     pub is_link: bool,
+    /// See [`super::Op::Scoped`].
+    pub scope: Option<Scope>,
     /// See [`super::Op::FromMirror`].
     pub mirror_run: Option<u64>,
     /// The event of the objects that the command creates.
@@ -58,16 +64,19 @@ pub(crate) struct Context<'c, 'b> {
     pub counters: Option<Counters>,
     /// The contents to release when the command finishes, because a snapshot may need them first.
     pub deferred_releases: Vec<(TenantId, Content)>,
+    /// The trees that may have crossed a limit, each with its quota before the command.
+    pub changed_quotas: Vec<(TenantId, Quota)>,
 }
 
 impl Context<'_, '_> {
     /// The caller of the native command that is being applied.
     pub fn caller(&self, token: TokenHash, tree: Option<TenantId>) -> Caller {
-        Caller { connection: self.details.connection, ..Caller::new(token, tree) }
+        Caller { connection: self.details.connection, scope: self.scope, ..Caller::new(token, tree) }
     }
 
     pub fn log_row(&self) -> LogTimeRow {
-        LogTimeRow { ms: self.log_ms, version: self.version, ship_epoch: self.ship_epoch }
+        let Self { log_ms: ms, version, ship_epoch, rules_epoch, .. } = *self;
+        LogTimeRow { ms, version, ship_epoch, rules_epoch }
     }
 
     pub fn read<R: Row>(&self, key: &[u8]) -> Result<Option<R>, RowsError> {
@@ -87,6 +96,7 @@ impl Context<'_, '_> {
     pub fn rollback(&mut self) {
         self.counters = None;
         self.deferred_releases.clear();
+        self.changed_quotas.clear();
         self.batch.rollback();
     }
 
@@ -141,7 +151,12 @@ impl Context<'_, '_> {
         let key = keys::usage(tenant);
         let mut usage: UsageRow = self.read(&key)?.unwrap_or_default();
         advance_meter(self, tenant, &mut usage)?;
+        let quota = usage.quota;
         change(&mut usage);
+        let has_limits = quota != Quota::default() || usage.quota != quota;
+        if has_limits && self.changed_quotas.iter().all(|(tree, _)| *tree != tenant) {
+            self.changed_quotas.push((tenant, quota));
+        }
         self.batch.put(key, &usage);
         Ok(())
     }

@@ -1,12 +1,14 @@
 //! The rows of webhooks. See [`crate::features::events`].
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use hay_common::ids::{PrincipalId, TenantId};
-use hay_metadata::events::{Audience, DeliveryStatus, EventRule};
+use hay_metadata::events::{Audience, DeliveryStatus, EventRule, QUOTA_EVENT_NAMES};
 use serde::{Deserialize, Serialize};
 
-use super::keys::{Family, Key, key, under};
+use super::jobs::Partition;
+use super::keys::{Family, ID_BYTES, Key, key, under};
 use super::values::{DecodeRowError, Row, decode_extended, encode_extended};
 
 /// First state-machine version with webhooks.
@@ -66,6 +68,11 @@ impl StoredRule {
         self.after < last && self.until.is_none_or(|until| first <= until)
     }
 
+    /// Whether the rule has ended, and has nothing to send after `position`.
+    pub fn is_finished(&self, position: u64) -> bool {
+        self.until.is_some_and(|until| until <= position.max(self.after))
+    }
+
     /// Whether the rule is in the notification configuration of the bucket at `directory`.
     pub fn configures(&self, directory: &str) -> bool {
         self.until.is_none() && self.rule.arn.is_some() && self.directory == directory
@@ -77,7 +84,81 @@ pub struct RulesRow {
     pub rules: Vec<StoredRule>,
 }
 
-/// How far a tree's feed has been delivered to a target. It exists while the tree has a rule for the target.
+/// A rule that applies to `directory` in every tree.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RuleForAll {
+    pub directory: String,
+    pub rule: EventRule,
+}
+
+/// Each partition has an equal row, so that no row is read by all writers.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct RulesForAllRow {
+    pub rules: Vec<RuleForAll>,
+    /// The targets that have or had such rules. Only their cursors can hold copies.
+    pub targets: BTreeSet<String>,
+}
+
+/// The number of changes that a target has missed, besides those that its cursors still count.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct LostChangesRow {
+    pub count: u64,
+}
+
+/// What a change must know about webhooks. It is part of the feed's row, which every change reads anyway.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct EventState {
+    /// Whether a rule may lack its cursor, which the next change must then open.
+    pub has_idle_rules: bool,
+    /// The [`super::values::LogTimeRow::rules_epoch`] of the tree's last change.
+    pub rules_epoch: u64,
+    /// A bit for each [`QuotaLimit`] whose last crossing was upwards.
+    pub crossed_limits: u8,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum QuotaLimit {
+    SoftBytes,
+    SoftObjects,
+    HardBytes,
+    HardObjects,
+}
+
+impl QuotaLimit {
+    pub const ALL: [Self; 4] = [Self::SoftBytes, Self::SoftObjects, Self::HardBytes, Self::HardObjects];
+
+    pub fn is_hard(self) -> bool {
+        matches!(self, Self::HardBytes | Self::HardObjects)
+    }
+
+    pub fn counts_bytes(self) -> bool {
+        matches!(self, Self::SoftBytes | Self::HardBytes)
+    }
+}
+
+/// See [`crate::tree::quota_events`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QuotaCrossing {
+    pub limit: QuotaLimit,
+    pub is_upwards: bool,
+    /// `None` if the limit was removed.
+    pub max: Option<u64>,
+    pub usage: u64,
+}
+
+impl QuotaCrossing {
+    pub fn event(&self) -> &'static str {
+        let [soft_exceeded, soft_cleared, hard_near, hard_cleared] = QUOTA_EVENT_NAMES;
+        match (self.limit.is_hard(), self.is_upwards) {
+            (false, true) => soft_exceeded,
+            (false, false) => soft_cleared,
+            (true, true) => hard_near,
+            (true, false) => hard_cleared,
+        }
+    }
+}
+
+/// How far a tree's feed has been delivered to a target. See [`crate::tree::event_cursors`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CursorRow {
     pub tree: TenantId,
@@ -86,6 +167,15 @@ pub struct CursorRow {
     /// The last change that has been counted as lost.
     pub lost_until: u64,
     pub status: DeliveryStatus,
+    /// Copies of the rules for all trees, each with the part of this tree's feed to which it applies.
+    #[serde(skip)]
+    pub rules: Vec<StoredRule>,
+}
+
+impl CursorRow {
+    pub fn at(tree: TenantId, position: u64) -> Self {
+        Self { tree, position, lost_until: position, status: DeliveryStatus::default(), rules: Vec::new() }
+    }
 }
 
 /// The deliverer's update of a [`CursorRow`].
@@ -122,6 +212,23 @@ impl Row for RulesRow {
 
 impl Row for CursorRow {
     const NAME: &'static str = "webhook cursor";
+    const VERSION: u8 = 2;
+
+    fn encode(&self) -> Vec<u8> {
+        encode_extended(self, (!self.rules.is_empty()).then_some(&self.rules))
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, DecodeRowError> {
+        decode_extended(bytes).map(|(row, rules)| Self { rules, ..row })
+    }
+}
+
+impl Row for RulesForAllRow {
+    const NAME: &'static str = "event rules for all tenants";
+}
+
+impl Row for LostChangesRow {
+    const NAME: &'static str = "webhook losses";
 }
 
 pub fn target(name: &str) -> Key {
@@ -138,4 +245,29 @@ pub fn cursor(target: &str, tree: TenantId) -> Key {
 
 pub fn cursors(target: &str) -> Range<Key> {
     under(key(Family::WebhookCursor, &[target.as_bytes(), &[0]]))
+}
+
+pub fn rules_for_all(partition: Partition) -> Key {
+    key(Family::RulesForAll, &[&[partition.0]])
+}
+
+pub fn user(target: &str, tree: TenantId) -> Key {
+    key(Family::WebhookUser, &[target.as_bytes(), &[0], tree.as_bytes()])
+}
+
+pub fn users(target: &str) -> Range<Key> {
+    under(key(Family::WebhookUser, &[target.as_bytes(), &[0]]))
+}
+
+pub fn user_of_cursor(cursor: &[u8]) -> Key {
+    key(Family::WebhookUser, &[cursor.get(1..).unwrap_or_default()])
+}
+
+/// The tree in a key of [`cursor`] or [`user`].
+pub fn tree_in(key: &[u8]) -> Option<TenantId> {
+    TenantId::from_slice(key.last_chunk::<ID_BYTES>()?)
+}
+
+pub fn losses(target: &str) -> Key {
+    key(Family::WebhookLosses, &[target.as_bytes()])
 }

@@ -7,13 +7,11 @@ use hay_metadata::feed::ChangeKind;
 use hay_metadata::s3::{ETag, VersionId};
 use serde::{Deserialize, Serialize};
 
+use super::events::{EventState, QuotaCrossing};
 use super::hot_rows::hot_row;
 use super::keys::{Family, Key, key};
 use super::s3::objects::etag_of;
-use super::values::{
-    Content, DecodeRowError, EntryRow, Row, decode_current, decode_extended, decode_fields, encode_extended,
-    encode_fields,
-};
+use super::values::{Content, DecodeRowError, EntryRow, Row, decode_current, decode_fields, encode_fields};
 
 /// The range of change numbers in a tenant's feed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -24,6 +22,8 @@ pub struct FeedRow {
     pub expired: u64,
     #[serde(skip)]
     pub linked: LinkedUntil,
+    #[serde(skip)]
+    pub events: EventState,
 }
 
 /// Until when the tree's changes can concern a [linked file](crate::tree::linked_files). Every change reads the
@@ -155,6 +155,8 @@ pub enum TreeChange {
     ObjectOnly { id: EntryId, path: String },
     /// A directory's user metadata changed.
     DirectoryUpdated { id: EntryId, path: String },
+    /// The tree's usage has crossed a limit. Only webhooks report it, and it concerns no entry.
+    Quota(QuotaCrossing),
 }
 
 /// The summary of a file's content in a change record.
@@ -185,6 +187,7 @@ impl TreeChange {
             | Self::Linked { id, .. }
             | Self::ObjectOnly { id, .. }
             | Self::Mounted { id, .. } => *id,
+            Self::Quota(_) => EntryId::from_random(0),
         }
     }
 
@@ -199,6 +202,7 @@ impl TreeChange {
             | Self::Linked { path, .. }
             | Self::ObjectOnly { path, .. }
             | Self::Mounted { path, .. } => path,
+            Self::Quota(_) => "",
         }
     }
 
@@ -212,7 +216,7 @@ impl TreeChange {
             Self::Put { .. } | Self::DirectoryUpdated { .. } => ChangeKind::Replaced,
             Self::Removed { .. } => ChangeKind::Removed,
             Self::Renamed { .. } => ChangeKind::Renamed,
-            Self::ObjectOnly { .. } => return None,
+            Self::ObjectOnly { .. } | Self::Quota(_) => return None,
         })
     }
 
@@ -241,7 +245,7 @@ impl TreeChange {
             | Self::DirectoryUpdated { path, .. }
             | Self::Linked { path, .. }
             | Self::Mounted { path, .. } => path.starts_with(prefix),
-            Self::ObjectOnly { .. } => false,
+            Self::ObjectOnly { .. } | Self::Quota(_) => false,
             Self::Removed { path, .. } => touches(path),
             Self::Renamed { from, path, .. } => touches(from) || touches(path),
         }
@@ -250,16 +254,28 @@ impl TreeChange {
 
 impl Row for FeedRow {
     const NAME: &'static str = "feed";
-    const VERSION: u8 = 2;
+    const VERSION: u8 = 3;
     hot_row!(Feed);
 
     fn encode(&self) -> Vec<u8> {
-        encode_extended(self, (self.linked != LinkedUntil::default()).then_some(self.linked))
+        if self.events != EventState::default() {
+            encode_fields(3, &(self, self.linked, self.events), 0)
+        } else if self.linked != LinkedUntil::default() {
+            encode_fields(2, &(self, self.linked), 0)
+        } else {
+            encode_fields(1, self, 0)
+        }
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, DecodeRowError> {
-        let (row, linked) = decode_extended::<Self, LinkedUntil>(bytes)?;
-        Ok(Self { linked, ..row })
+        match bytes {
+            [1, rest @ ..] => decode_fields(Self::NAME, rest),
+            [2, rest @ ..] => decode_fields(Self::NAME, rest).map(|(row, linked)| Self { linked, ..row }),
+            [3, rest @ ..] => {
+                decode_fields(Self::NAME, rest).map(|(row, linked, events)| Self { linked, events, ..row })
+            }
+            _ => decode_current(bytes),
+        }
     }
 }
 

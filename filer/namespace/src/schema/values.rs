@@ -212,23 +212,26 @@ pub struct LogTimeRow {
     pub version: u8,
     /// The shipper's epoch, while the off-site copy is on. It is repeated here to save each write a lookup.
     pub ship_epoch: Option<u64>,
+    /// Counts the changes to the event rules for all tenants, so that a write need not look them up.
+    #[serde(skip)]
+    pub rules_epoch: u64,
 }
 
 impl LogTimeRow {
     pub fn new(ms: u64, version: u8) -> Self {
-        Self { ms, version, ship_epoch: None }
+        Self { ms, version, ship_epoch: None, rules_epoch: 0 }
     }
 }
 
 impl Row for LogTimeRow {
     const NAME: &'static str = "log-time";
-    const VERSION: u8 = 3;
+    const VERSION: u8 = 4;
     hot_row!(LogTime);
 
     fn encode(&self) -> Vec<u8> {
-        match self.ship_epoch {
-            None => encode_fields(2, &(self.ms, self.version), 0),
-            Some(_) => encode_fields(Self::VERSION, self, 0),
+        match (self.ship_epoch, self.rules_epoch) {
+            (None, 0) => encode_fields(2, &(self.ms, self.version), 0),
+            (_, rules_epoch) => encode_extended(self, (rules_epoch > 0).then_some(rules_epoch)),
         }
     }
 
@@ -236,7 +239,7 @@ impl Row for LogTimeRow {
         match bytes {
             [1, rest @ ..] => decode_fields(Self::NAME, rest).map(|ms| Self::new(ms, 1)),
             [2, rest @ ..] => decode_fields(Self::NAME, rest).map(|(ms, version)| Self::new(ms, version)),
-            _ => decode_current(bytes),
+            _ => decode_extended(bytes).map(|(row, rules_epoch)| Self { rules_epoch, ..row }),
         }
     }
 }

@@ -27,6 +27,7 @@ impl World {
             TreeChange::Linked { path, .. } => format!("link {path}"),
             TreeChange::Mounted { path, .. } => format!("mount {path}"),
             TreeChange::ObjectOnly { path, .. } => format!("object {path}"),
+            TreeChange::Quota(crossing) => crossing.event().to_owned(),
         };
         (page.changes.iter().map(|record| text(&record.row.change)).collect(), page.next)
     }

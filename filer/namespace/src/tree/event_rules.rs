@@ -1,10 +1,10 @@
-//! Changes a tree's event rules, and keeps one cursor for each target that they name.
+//! Changes a tree's own event rules.
 
 use std::collections::BTreeSet;
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::TenantId;
-use hay_metadata::events::{Audience, DeliveryStatus, EVENT_NAMES, EventRule, selects};
+use hay_metadata::events::{Audience, EVENT_NAMES, EventRule, QUOTA_EVENT_NAMES, selects};
 
 use crate::access::membership::is_owner;
 use crate::access::rule_owners::owner_has_access;
@@ -15,7 +15,8 @@ use crate::schema::events::{
     self as schema, CursorRow, OWNERS_SINCE, RuleOwner, RulesRow, SINCE, StoredRule, TargetRow,
 };
 use crate::schema::keys::{self, Family};
-use crate::schema::values::Row;
+use crate::schema::values::{EmptyValue, Row, SERVICE_SINCE};
+use crate::tree::event_cursors;
 use crate::tree::feed::read_feed;
 
 /// Includes the removed rules that still have events to deliver.
@@ -46,7 +47,7 @@ pub(crate) fn add(
     }
     let (mut rules, after) = (load(context.batch, tree)?, read_feed(context.batch, tree)?.last);
     for rule in new {
-        check(context.batch, tree, rule)?;
+        check(context, rule, |target| target.admits(tree))?;
         if rules
             .iter()
             .any(|old| old.until.is_none() && old.directory == directory && old.rule.name == rule.name)
@@ -56,7 +57,7 @@ pub(crate) fn add(
                 rule.name
             ));
         }
-        open_cursor(context, tree, &rule.target, after)?;
+        add_user(context, tree, &rule.target, after)?;
         let owner = (context.version >= OWNERS_SINCE).then_some(owner);
         let stored =
             StoredRule { directory: directory.to_owned(), rule: rule.clone(), after, until: None, owner };
@@ -83,7 +84,11 @@ fn invalid(text: String) -> OpResult<()> {
     refuse(ErrorCode::InvalidArgument, text)
 }
 
-fn check(rows: &dyn Rows, tree: TenantId, rule: &EventRule) -> OpResult<()> {
+pub(crate) fn check(
+    context: &Context<'_, '_>,
+    rule: &EventRule,
+    may_use: impl FnOnce(TargetRow) -> bool,
+) -> OpResult<()> {
     let EventRule { name, target, events, .. } = rule;
     if !(1..=EVENT_RULE_NAME_BYTES_MAX).contains(&name.len()) || name.contains(char::is_control) {
         return invalid(format!(
@@ -91,23 +96,31 @@ fn check(rows: &dyn Rows, tree: TenantId, rule: &EventRule) -> OpResult<()> {
         ));
     }
     // One error for both cases, so that a tenant cannot probe for the targets of others.
-    if !read::<TargetRow>(rows, &schema::target(target))?.is_some_and(|row| row.admits(tree)) {
+    if !context.read(&schema::target(target))?.is_some_and(may_use) {
         return invalid(format!(
             "webhook target {target:?} does not exist, or is not open to this tenant or namespace; an administrator \
              defines targets with `hay webhook target set`"
         ));
     }
-    match events.iter().find(|pattern| !EVENT_NAMES.iter().any(|event| selects(pattern, event))) {
+    // The owner of a bucket's configuration need not manage the tree.
+    let has_quotas = context.version >= SERVICE_SINCE && rule.arn.is_none();
+    let known = || EVENT_NAMES.iter().chain(QUOTA_EVENT_NAMES.iter().filter(|_| has_quotas));
+    match events.iter().find(|pattern| !known().any(|event| selects(pattern, event))) {
         Some(unknown) => invalid(format!(
             "event {unknown:?} is not supported; use s3:ObjectCreated:*, s3:ObjectRemoved:*, \
-             s3:LifecycleExpiration:* or one of their events"
+             s3:LifecycleExpiration:*{} or one of their events",
+            if has_quotas { ", s3:Quota:*" } else { "" }
         )),
         None if events.is_empty() => invalid(format!("event rule {name:?} needs at least one event")),
         None => Ok(()),
     }
 }
 
-fn open_cursor(context: &mut Context<'_, '_>, tree: TenantId, target: &str, position: u64) -> OpResult<()> {
+fn add_user(context: &mut Context<'_, '_>, tree: TenantId, target: &str, position: u64) -> OpResult<()> {
+    if context.version >= SERVICE_SINCE {
+        context.batch.put(schema::user(target, tree), &EmptyValue);
+        return Ok(event_cursors::mark_idle(context, tree)?);
+    }
     let key = schema::cursor(target, tree);
     if context.exists(&key)? {
         return Ok(());
@@ -120,9 +133,7 @@ fn open_cursor(context: &mut Context<'_, '_>, tree: TenantId, target: &str, posi
              that one of your rules already has"
         ));
     }
-    context
-        .batch
-        .put(key, &CursorRow { tree, position, lost_until: position, status: DeliveryStatus::default() });
+    context.batch.put(key, &CursorRow::at(tree, position));
     Ok(())
 }
 
@@ -179,10 +190,9 @@ pub(crate) fn on_member_removed(
 /// Removes the ended rules that have nothing left to deliver.
 pub(crate) fn discard_finished(context: &mut Context<'_, '_>, tree: TenantId) -> Result<(), RowsError> {
     let mut finished = Vec::new();
-    for stored in load(context.batch, tree)? {
-        let Some(until) = stored.until else { continue };
+    for stored in load(context.batch, tree)?.into_iter().filter(|stored| stored.until.is_some()) {
         let cursor = context.read::<CursorRow>(&schema::cursor(&stored.rule.target, tree))?;
-        if cursor.is_none_or(|cursor| until <= cursor.position.max(stored.after)) {
+        if cursor.is_none_or(|cursor| stored.is_finished(cursor.position)) {
             finished.push(stored);
         }
     }
@@ -201,7 +211,11 @@ pub(crate) fn discard(
     }
     let in_use: BTreeSet<_> = rules.iter().map(|kept| &kept.rule.target).collect();
     for old in discarded.iter().filter(|old| !in_use.contains(&old.rule.target)) {
-        context.batch.remove(schema::cursor(&old.rule.target, tree));
+        context.batch.remove(schema::user(&old.rule.target, tree));
+        let key = schema::cursor(&old.rule.target, tree);
+        if context.read::<CursorRow>(&key)?.is_some_and(|cursor| cursor.rules.is_empty()) {
+            context.batch.remove(key);
+        }
     }
     match rules.is_empty() {
         true => context.batch.remove(schema::rules(tree)),

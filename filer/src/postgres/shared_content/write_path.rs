@@ -86,6 +86,7 @@ impl Affected {
                     | TreeChange::DirectoryUpdated { .. }
                     | TreeChange::Linked { .. }
                     | TreeChange::ObjectOnly { .. }
+                    | TreeChange::Quota(_)
                     | TreeChange::Mounted { .. },
                 )
                 | None => {}

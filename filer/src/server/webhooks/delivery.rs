@@ -1,6 +1,7 @@
 //! Follows one tree's feed for one target.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use hay_common::error::{ErrorCode, Failure};
@@ -13,13 +14,15 @@ use hay_namespace::schema::keys;
 use tokio::time::{sleep, timeout};
 
 use super::sender::Sender;
-use crate::limits::{CHANGES_BATCH_DELAY, WEBHOOK_CHECKPOINT_INTERVAL, WEBHOOK_RETRIES};
+use crate::limits::{
+    CHANGES_BATCH_DELAY, WEBHOOK_CHECKPOINT_INTERVAL, WEBHOOK_RETRIES, WEBHOOK_TURN_FAILURES_MAX,
+};
 use crate::server::core::Core;
 use crate::server::requests::feed::feed_owner;
 use crate::store::Effort;
 
-/// Runs until the target changes, the cursor is removed or the metadata fails. The job then starts a new task
-/// from the stored cursor.
+/// Runs until the cursor is closed, the tree's turn ends, the target changes or the metadata fails. If the cursor is
+/// still open, the job later starts a new task from there.
 pub(super) async fn run(core: Arc<Core>, sender: Arc<Sender>, cursor: CursorRow) {
     let CursorRow { tree, position, status, .. } = cursor;
     let stored = Checkpoint { position, lost: 0..0, waiting_ms: status.waiting_ms, problem: status.problem };
@@ -39,7 +42,7 @@ pub(super) async fn run(core: Arc<Core>, sender: Arc<Sender>, cursor: CursorRow)
     {
         delivery.fail(format!("the filer cannot follow the change feed: {error}"));
         // If this fails too, the metadata is unavailable, which the status shows anyway.
-        let _ = delivery.store().await;
+        let _ = delivery.store_changes().await;
     }
 }
 
@@ -61,22 +64,28 @@ struct Delivery {
 impl Delivery {
     async fn follow(&mut self) -> Result<(), Failure> {
         let mut feed = self.core.reader.watches().subscribe(vec![(keys::feed(self.tree), None)]);
-
+        let start = self.current.position;
         loop {
             feed.reset();
 
-            let Some(more) = self.deliver_page().await? else { return self.store().await };
+            let Some(more) = self.deliver_page().await? else { return self.store_changes().await.map(drop) };
             let is_news =
                 self.current.problem != self.stored.problem || self.current.lost != self.stored.lost;
-            if is_news || self.until_checkpoint().is_zero() {
-                self.store().await?;
+            let had_turn =
+                !more || self.current.position > start || self.failures >= WEBHOOK_TURN_FAILURES_MAX;
+            let must_yield = had_turn && self.sender.is_crowded.load(Ordering::Relaxed);
+            if is_news || must_yield || self.until_checkpoint().is_zero() {
+                // At the feed's end, even an unchanged checkpoint closes the cursor.
+                let is_open = if more { self.store_changes().await? } else { self.store().await? };
+                if must_yield || !is_open {
+                    return Ok(());
+                }
             }
             if self.failures > 0 {
                 let pause = WEBHOOK_RETRIES.pause(self.failures, self.core.random.as_ref());
                 sleep(pause.unwrap_or(WEBHOOK_RETRIES.max_delay)).await;
             } else if !more {
-                let wait = if self.current == self.stored { Duration::MAX } else { self.until_checkpoint() };
-                let _ = timeout(wait, feed.fired()).await;
+                let _ = timeout(self.until_checkpoint(), feed.fired()).await;
                 sleep(CHANGES_BATCH_DELAY).await;
             }
         }
@@ -147,19 +156,22 @@ impl Delivery {
         (self.stored_at + WEBHOOK_CHECKPOINT_INTERVAL).saturating_sub(self.core.clock.monotonic())
     }
 
-    async fn store(&mut self) -> Result<(), Failure> {
-        if self.current == self.stored {
-            return Ok(());
-        }
+    async fn store_changes(&mut self) -> Result<bool, Failure> {
+        if self.current == self.stored { Ok(true) } else { self.store().await }
+    }
+
+    /// Returns whether the cursor is still open.
+    async fn store(&mut self) -> Result<bool, Failure> {
         let (tenant, target) = (self.tree, self.sender.target.name.clone());
         let op =
             Op::AdvanceWebhook { tenant, target: target.clone(), checkpoint: Box::new(self.current.clone()) };
-        let lost = self.core.propose_step(op).await?.done;
+        let step = self.core.propose_step(op).await?;
+        let lost = step.done;
         if lost > 0 {
             tracing::error!(webhook = target, %tenant, changes = lost, "changes expired before their delivery");
         }
         metrics::counter!("hay_filer_webhook_lost_changes_total", "target" => target).increment(lost);
         (self.stored, self.stored_at) = (self.current.clone(), self.core.clock.monotonic());
-        Ok(())
+        Ok(step.more)
     }
 }

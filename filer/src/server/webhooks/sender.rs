@@ -3,6 +3,7 @@
 use std::error::Error;
 use std::iter::successors;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -30,6 +31,8 @@ const EMPTY_ETAG: &str = "d41d8cd98f00b204e9800998ecf8427e";
 pub(super) struct Sender {
     pub target: TargetRow,
     pub permits: Arc<Semaphore>,
+    /// Whether more trees have waiting changes than there can be tasks.
+    pub is_crowded: AtomicBool,
     key: hmac::Key,
     client: OnceCell<Client>,
 }
@@ -38,7 +41,8 @@ impl Sender {
     pub fn new(target: TargetRow, key: &ClusterKey) -> Self {
         let seed = key.seeds().of_salt(target.salt);
         let key = hmac::Key::new(hmac::HMAC_SHA256, &seed.derive(&secret_purpose(target.salt)));
-        Self { target, permits: Arc::new(Semaphore::new(WEBHOOK_REQUESTS_MAX)), key, client: OnceCell::new() }
+        let permits = Arc::new(Semaphore::new(WEBHOOK_REQUESTS_MAX));
+        Self { target, permits, is_crowded: AtomicBool::new(false), key, client: OnceCell::new() }
     }
 
     /// Sends one request. The error contains neither the URL nor the response's body, which can hold secrets.
@@ -148,6 +152,22 @@ fn record(event: &Notification, epoch_ms: u64) -> Value {
             },
             "object": object,
         },
-        "haystore": { "path": event.native_path(), "eventId": event.id.to_string() },
+        "haystore": extension(event),
     })
+}
+
+/// The fields that S3's format has no place for.
+fn extension(event: &Notification) -> Map<String, Value> {
+    let quota = event.quota.map(|crossing| {
+        let resource = if crossing.limit.counts_bytes() { "bytes" } else { "objects" };
+        json!({ "resource": resource, "limit": crossing.max, "usage": crossing.usage })
+    });
+    let fields = [
+        ("path", Value::from(event.native_path())),
+        ("eventId", event.id.to_string().into()),
+        ("tenant", event.tree.as_str().into()),
+        ("tenantId", event.tree_id.to_string().into()),
+    ];
+    let fields = fields.into_iter().chain(quota.map(|quota| ("quota", quota)));
+    fields.map(|(name, value)| (name.to_owned(), value)).collect()
 }

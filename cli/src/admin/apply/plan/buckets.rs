@@ -104,6 +104,7 @@ impl Planner<'_> {
             name: name.to_owned(),
             path: format!("/tenant:{}/{}/", self.tenant, self.bucket.unwrap_or_default()),
             target: wanted.target.clone(),
+            all_tenants: false,
             events: wanted.events.clone().map(Vec::from_iter).or(current.map(|rule| rule.events.clone())),
             prefix: wanted.prefix.clone().or(current.map(|rule| rule.prefix.clone())).unwrap_or_default(),
             suffix: wanted.suffix.clone().or(current.map(|rule| rule.suffix.clone())).unwrap_or_default(),

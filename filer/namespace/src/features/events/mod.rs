@@ -1,8 +1,9 @@
 //! The commands of webhooks (docs/events.md).
 //!
-//! The change feed is the queue, so a write costs nothing extra. Each pair of tree and target has a cursor in
-//! the tree's feed, which the filer's deliverer advances.
+//! The change feed is the queue. A pair of tree and target with waiting changes has a
+//! [cursor](crate::tree::event_cursors) in the tree's feed, which the filer's deliverer advances.
 
+mod for_all;
 pub mod pending;
 pub mod query;
 
@@ -19,18 +20,19 @@ use crate::access::buckets::Denials;
 use crate::access::permissions::{Requester, RequiredAccess, identify};
 use crate::command::{Context, Reply, TokenHash};
 use crate::limits::{
-    WEBHOOK_AUDIENCE_MAX, WEBHOOK_BATCH_MAX, WEBHOOK_NAME_BYTES_MAX, WEBHOOK_TARGETS_MAX,
-    WEBHOOK_URL_BYTES_MAX,
+    WEBHOOK_AUDIENCE_MAX, WEBHOOK_BATCH_MAX, WEBHOOK_CURSORS_MAX, WEBHOOK_NAME_BYTES_MAX,
+    WEBHOOK_TARGETS_MAX, WEBHOOK_URL_BYTES_MAX,
 };
-use crate::rows::{OpResult, Rows, RowsError, TreeView, entry_at, read, refuse};
-use crate::schema::events::{self as schema, Checkpoint, CursorRow, TargetRow};
+use crate::rows::{OpResult, Order, Rows, RowsError, TreeView, collect_keys, entry_at, read, refuse};
+use crate::schema::events::{self as schema, Checkpoint, CursorRow, LostChangesRow, TargetRow};
 use crate::schema::keys::{self, Family};
 use crate::schema::path::EntryPath;
 use crate::schema::s3::buckets::BucketSettings;
 use crate::schema::s3::buckets::buckets;
 use crate::schema::shared_namespaces::{MOUNT_DIRECTORY, SharedNamespaceRow, namespace_key};
-use crate::schema::values::{Answer, TenantNameRow, TokenRow};
-use crate::tree::event_rules;
+use crate::schema::values::{Answer, SERVICE_SINCE, TenantNameRow, TokenRow};
+use crate::tree::feed::read_feed;
+use crate::tree::{event_cursors, event_rules};
 
 pub use crate::schema::events::SINCE;
 
@@ -48,10 +50,15 @@ pub(crate) fn change(
         }
         EventChange::DeleteTarget { name } => {
             require_administrator(auth)?;
-            for cursor in all_rows::<CursorRow>(context.batch, &schema::cursors(name))? {
-                event_rules::discard(context, cursor.tree, |stored| stored.rule.target == *name)?;
-            }
-            context.batch.remove(schema::target(name));
+            delete_target(context, name)?;
+        }
+        EventChange::SetRuleForAll { directory, rule } => {
+            require_administrator(auth)?;
+            for_all::set(context, directory, rule)?;
+        }
+        EventChange::DeleteRuleForAll { directory, name } => {
+            require_administrator(auth)?;
+            for_all::delete(context, directory, name)?;
         }
         EventChange::SetRule { tree, directory, rule } => {
             let requester = manager(context, token, *tree)?;
@@ -86,6 +93,30 @@ pub(crate) fn change(
     Ok(Answer::Done)
 }
 
+/// Removes a batch of a target's rules and cursors, and with the last batch the target.
+fn delete_target(context: &mut Context<'_, '_>, name: &str) -> Result<(), RowsError> {
+    let users = event_cursors::users(context.batch, name, WEBHOOK_CURSORS_MAX + 1)?;
+    let cursors =
+        collect_keys(context.batch, &schema::cursors(name), Order::Forward, WEBHOOK_CURSORS_MAX + 1)?;
+    let is_last = users.len().max(cursors.len()) <= WEBHOOK_CURSORS_MAX;
+    let rows_of = |tree: &TenantId| [schema::rules(*tree), schema::cursor(name, *tree)];
+    context.batch.prefetch(users.iter().flat_map(rows_of).collect())?;
+    for tree in &users {
+        event_rules::discard(context, *tree, |stored| stored.rule.target == name)?;
+    }
+    // A rule that outlasts an interrupted deletion needs its cursor.
+    if users.len() <= WEBHOOK_CURSORS_MAX {
+        for key in cursors {
+            context.batch.remove(key);
+        }
+    }
+    if is_last {
+        context.batch.remove(schema::losses(name));
+        context.batch.remove(schema::target(name));
+    }
+    for_all::forget_target(context, name, is_last)
+}
+
 /// The batch must have no overlay.
 fn check_denials(context: &Context<'_, '_>, requester: &Requester, directory: &str) -> OpResult<()> {
     if context.version < schema::OWNERS_SINCE {
@@ -112,6 +143,14 @@ pub(crate) fn audit_event<'c>(auth: &'c TokenRow, change: &'c EventChange) -> (&
         }
         EventChange::DeleteRule { tree, directory, name } => {
             (tree.as_ref(), directory, format!("rule {name:?} deleted"))
+        }
+        EventChange::SetRuleForAll { directory, rule } => (
+            Some(&CLUSTER),
+            directory,
+            format!("rule {:?} for all tenants to target {}", rule.name, rule.target),
+        ),
+        EventChange::DeleteRuleForAll { directory, name } => {
+            (Some(&CLUSTER), directory, format!("rule {name:?} for all tenants deleted"))
         }
     };
     (owner.unwrap_or(&auth.tenant), Event { detail, ..new_event(Action::ConfigureEvents, object.clone()) })
@@ -160,15 +199,27 @@ fn set_target(context: &mut Context<'_, '_>, request: &SetTarget) -> OpResult<()
     if request.resume && row.incarnation != incarnation {
         (row.incarnation, row.epoch_ms) = (incarnation, context.timestamp_ms());
     }
-    for mut cursor in all_rows::<CursorRow>(context.batch, &schema::cursors(name))? {
-        if !row.admits(cursor.tree) {
-            exclude(context, cursor.tree, name)?;
-        } else if request.resume && cursor.status.lost_changes > 0 {
-            cursor.status.lost_changes = 0;
-            context.batch.put(schema::cursor(name, cursor.tree), &cursor);
+    if row.audience != Audience::All {
+        for tree in event_cursors::users(context.batch, name, usize::MAX)? {
+            if !row.admits(tree) {
+                exclude(context, tree, name)?;
+            }
         }
     }
+    if request.resume {
+        reset_losses(context, name)?;
+    }
     context.batch.put(schema::target(name), &row);
+    Ok(())
+}
+
+fn reset_losses(context: &mut Context<'_, '_>, target: &str) -> Result<(), RowsError> {
+    context.batch.remove(schema::losses(target));
+    for mut cursor in all_rows::<CursorRow>(context.batch, &schema::cursors(target))? {
+        if std::mem::take(&mut cursor.status.lost_changes) > 0 {
+            context.batch.put(schema::cursor(target, cursor.tree), &cursor);
+        }
+    }
     Ok(())
 }
 
@@ -231,7 +282,7 @@ fn resolve(rows: &dyn Rows, audience: &Audience<String>) -> OpResult<Audience<Te
 }
 
 /// Stores a deliverer's progress, unless the cursor is gone or further ahead. The reply counts the changes that
-/// are newly known to be lost.
+/// are newly known to be lost. It has `more` if the deliverer should go on. A cursor at the feed's end is closed.
 pub(crate) fn advance(
     context: &mut Context<'_, '_>,
     tree: TenantId,
@@ -244,8 +295,30 @@ pub(crate) fn advance(
         return Ok(Reply::Progress { done: 0, more: false });
     };
     let newly_lost = lost.end.saturating_sub(lost.start.max(old.lost_until));
-    let status = DeliveryStatus { waiting_ms, problem, lost_changes: old.status.lost_changes + newly_lost };
-    context.batch.put(key, &CursorRow { tree, position, lost_until: old.lost_until.max(lost.end), status });
+    let mut lost_changes = old.status.lost_changes + newly_lost;
+    let mut is_open = true;
+    if context.version >= SERVICE_SINCE {
+        // The count must outlast the cursor.
+        add_losses(context, target, std::mem::take(&mut lost_changes))?;
+        is_open = problem.is_some() || position < read_feed(context.batch, tree)?.last;
+    }
+    if is_open {
+        let status = DeliveryStatus { waiting_ms, problem, lost_changes };
+        context
+            .batch
+            .put(key, &CursorRow { position, lost_until: old.lost_until.max(lost.end), status, ..old });
+    } else {
+        context.batch.remove(key);
+        event_cursors::mark_idle(context, tree)?;
+    }
     event_rules::discard_finished(context, tree)?;
-    Ok(Reply::Progress { done: newly_lost, more: false })
+    Ok(Reply::Progress { done: newly_lost, more: is_open })
+}
+
+fn add_losses(context: &mut Context<'_, '_>, target: &str, count: u64) -> Result<(), RowsError> {
+    if count > 0 {
+        let old: LostChangesRow = context.read(&schema::losses(target))?.unwrap_or_default();
+        context.batch.put(schema::losses(target), &LostChangesRow { count: old.count.saturating_add(count) });
+    }
+    Ok(())
 }

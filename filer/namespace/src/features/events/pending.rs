@@ -14,7 +14,7 @@ use crate::access::rule_owners::owner_has_access;
 use crate::limits::{WEBHOOK_BATCH_MAX, WEBHOOK_SCANNED_MAX};
 use crate::rows::log_state::log_time;
 use crate::rows::{OpResult, Rows, TreeView, read};
-use crate::schema::events::{self as schema, CursorRow, StoredRule, TargetRow};
+use crate::schema::events::{self as schema, CursorRow, QuotaCrossing, StoredRule, TargetRow};
 use crate::schema::path::escape::unescape;
 use crate::schema::shared_namespaces::MOUNT_DIRECTORY;
 use crate::schema::values::{Actor, ChangeRow, ObjectEvent, ObjectOperation, TreeChange};
@@ -39,9 +39,11 @@ pub struct Notification {
     pub client_address: Option<IpAddr>,
     /// The name of the tenant, or `shared/NAME`.
     pub tree: String,
+    pub tree_id: TenantId,
     pub path: String,
     pub size: Option<u64>,
     pub object: Option<ObjectEvent>,
+    pub quota: Option<QuotaCrossing>,
 }
 
 impl Notification {
@@ -87,7 +89,7 @@ pub fn pending(
     let (Some(cursor), Some(name)) = (cursor, tree_name(rows, tree)?) else { return Ok(None) };
     let (start, feed) = (position.max(cursor.position), read_feed(rows, tree)?);
     let view = TreeView::new(rows, tree)?;
-    let mut rules = Vec::new();
+    let mut rules = cursor.rules;
     for stored in event_rules::load(rows, tree)? {
         if stored.rule.target == target.name && owner_has_access(&view, tree, &stored, rows.clock_ms())? {
             rules.push(stored);
@@ -104,9 +106,11 @@ pub fn pending(
             actor: "system".to_owned(),
             client_address: None,
             tree: name.clone(),
+            tree_id: tree,
             path: stored.directory,
             size: None,
             object: None,
+            quota: None,
         };
         rules.retain(|stored| stored.covers(start + 1, feed.expired));
         let (is_lost, notifications) = (!rules.is_empty(), rules.into_iter().map(notify).collect());
@@ -127,12 +131,14 @@ pub fn pending(
                     actor: actor.map_or_else(|| "unknown".to_owned(), |actor| actor.to_string()),
                     client_address: row.client_address,
                     tree: name.clone(),
+                    tree_id: tree,
                     path: path.to_owned(),
                     size: effect
                         .object
                         .and_then(|object| object.etag)
                         .map(|_| row.change.file().map_or(0, |file| file.size)),
                     object: effect.object,
+                    quota: effect.quota,
                 });
             }
         }
@@ -166,14 +172,18 @@ struct Effect<'r> {
     /// Whether it also concerns everything below the path.
     is_subtree: bool,
     object: Option<ObjectEvent>,
+    quota: Option<QuotaCrossing>,
 }
 
 impl<'r> Effect<'r> {
-    /// Returns the path to report if the rule matches. It is never outside the rule's directory.
+    /// Returns the path to report if the rule matches. It is outside the rule's directory only for a quota.
     fn path_for(&self, stored: &'r StoredRule) -> Option<&'r str> {
         let StoredRule { directory, rule, .. } = stored;
         if !rule.events.iter().any(|pattern| selects(pattern, self.event)) {
             return None;
+        }
+        if self.quota.is_some() {
+            return Some(self.path);
         }
         if self.is_subtree && directory.starts_with(self.path) {
             return Some(directory);
@@ -188,7 +198,7 @@ impl<'r> Effect<'r> {
 }
 
 fn effects(row: &ChangeRow) -> Vec<Effect<'_>> {
-    let bare = |event, path, is_subtree| Effect { event, path, is_subtree, object: None };
+    let bare = |event, path, is_subtree| Effect { event, path, is_subtree, object: None, quota: None };
     let mut effects = match &row.change {
         TreeChange::Renamed { from, path, .. } if path.ends_with('/') => vec![
             bare("ObjectRemoved:RenameDirectory", from.as_str(), true),
@@ -199,6 +209,9 @@ fn effects(row: &ChangeRow) -> Vec<Effect<'_>> {
             if row.event.is_some_and(|event| event.version.is_none()) =>
         {
             vec![bare("ObjectRemoved:Delete", from, false)]
+        }
+        TreeChange::Quota(crossing) => {
+            vec![Effect { quota: Some(*crossing), ..bare(crossing.event(), "", false) }]
         }
         _ => Vec::new(),
     };

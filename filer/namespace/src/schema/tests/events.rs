@@ -6,7 +6,11 @@ use hay_metadata::tenants::Change;
 
 use super::s3_buckets::check_spaced;
 use super::*;
-use crate::schema::events::{self, Checkpoint, CursorRow, RuleOwner, RulesRow, StoredRule, TargetRow};
+use crate::schema::events::{
+    self, Checkpoint, CursorRow, EventState, LostChangesRow, QuotaCrossing, QuotaLimit, RuleForAll,
+    RuleOwner, RulesForAllRow, RulesRow, StoredRule, TargetRow,
+};
+use crate::schema::jobs::Partition;
 
 const RULE: &str = "016e 0174 010161 010165 0170 0173";
 
@@ -37,9 +41,32 @@ fn golden_webhook_rows() {
     );
     let status = DeliveryStatus { waiting_ms: Some(4), problem: Some("p".into()), lost_changes: 5 };
     check_spaced(
-        CursorRow { tree: tenant(), position: 2, lost_until: 3, status },
+        CursorRow { tree: tenant(), position: 2, lost_until: 3, status, rules: Vec::new() },
         &format!("01 10{T} 02 03 0104 010170 05"),
     );
+}
+
+#[test]
+fn golden_rows_of_rules_for_all() {
+    assert_eq!(hex(&events::rules_for_all(Partition(3))), "d803");
+    assert_eq!(hex(&events::user("t", tenant())), format!("d97400{T}"));
+    assert_eq!(hex(&events::losses("t")), "da74");
+    let rules = vec![RuleForAll { directory: "d".into(), rule: rule() }];
+    check_spaced(
+        RulesForAllRow { rules, targets: ["t".to_owned()].into() },
+        &format!("01 01 0164 {RULE} 01 0174"),
+    );
+    check_spaced(LostChangesRow { count: 5 }, "01 05");
+    let rules = vec![StoredRule { directory: "d".into(), rule: rule(), after: 2, until: None, owner: None }];
+    check_spaced(
+        CursorRow { rules, ..CursorRow::at(tenant(), 2) },
+        &format!("02 10{T} 02 02 00 00 00 01 0164 {RULE} 02 00"),
+    );
+    let events = EventState { has_idle_rules: true, rules_epoch: 4, crossed_limits: 5 };
+    check_spaced(FeedRow { last: 3, expired: 2, events, ..FeedRow::default() }, "03 03 02 00 00 01 04 05");
+    check_spaced(LogTimeRow { rules_epoch: 4, ..LogTimeRow::new(5, 31) }, "04 05 1f 00 04");
+    let crossing = QuotaCrossing { limit: QuotaLimit::HardBytes, is_upwards: true, max: Some(5), usage: 6 };
+    check_bytes(&TreeChange::Quota(crossing), "08 02 01 0105 06");
 }
 
 #[test]
@@ -55,6 +82,8 @@ fn golden_webhook_commands() {
             &format!("02 00 0164 {RULE}"),
         ),
         (EventChange::DeleteRule { tree: None, directory: "d".into(), name: "n".into() }, "03 00 0164 016e"),
+        (EventChange::SetRuleForAll { directory: "d".into(), rule: rule() }, &format!("04 0164 {RULE}")),
+        (EventChange::DeleteRuleForAll { directory: "d".into(), name: "n".into() }, "05 0164 016e"),
     ] {
         check_bytes(&Change::Events(Box::new(change)), &format!("11 {expected}"));
     }

@@ -13,7 +13,7 @@ fn offsite_encodings_are_stable() {
     let placement = Placement { object: ObjectId { point: 2, nonce: [7; 12] }, offset: 3 };
     let (hash, copy, n, h) = (ContentHash([9; 32]), sample_copy(), "07".repeat(12), "09".repeat(32));
     let (p, needle) = (format!("02{n}03"), format!("10{M}0003effdb6f50d00ac0200"));
-    check(LogTimeRow { ms: 5, version: 12, ship_epoch: Some(4) }, "03050c0104");
+    check(LogTimeRow { ship_epoch: Some(4), ..LogTimeRow::new(5, 12) }, "03050c0104");
     check(
         CopyRow { shipment: Some(Shipment::Queued(4)), ..CopyRow::new(copy) },
         &format!("02{needle}00010004"),

@@ -99,7 +99,7 @@ impl Follower {
                 assert_eq!(self.tree.insert(path.clone(), (*id, None)), None, "{change:?}");
             }
             TreeChange::DirectoryUpdated { id, path } => assert_eq!(self.tree[path], (*id, None)),
-            TreeChange::ObjectOnly { .. } => panic!("readers never get {change:?}"),
+            TreeChange::ObjectOnly { .. } | TreeChange::Quota(_) => panic!("readers never get {change:?}"),
             TreeChange::Removed { id, path } => {
                 assert_eq!(self.tree.get(path).map(|(id, _)| id), Some(id), "{change:?}");
                 self.tree.retain(|existing, _| !is_at_or_below(existing, path));

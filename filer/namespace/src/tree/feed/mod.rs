@@ -8,7 +8,7 @@
 use hay_common::ids::{EntryId, TenantId};
 
 use super::audited::Auditor;
-use super::linked_files;
+use super::{event_cursors, linked_files};
 use crate::command::{Context, Reply, retention};
 use crate::limits::LIST_PAGE_BYTES_MAX;
 use crate::rows::log_state::log_time;
@@ -58,6 +58,7 @@ pub(crate) fn append_events(
     }
     let key = keys::feed(tenant);
     let mut feed: FeedRow = context.read(&key)?.unwrap_or_default();
+    event_cursors::open_idle(context, tenant, &mut feed)?;
     let ms = context.timestamp_ms();
     if feed.last == feed.expired {
         context.batch.put(keys::change_expiry(ms, tenant), &EmptyValue);

@@ -200,7 +200,7 @@ fn merge_does_not_choose_a_copy_that_was_released_meanwhile() {
 fn command_does_not_commit_in_a_session_that_was_removed_meanwhile() {
     let fixture = Fixture::new(false);
     let ms = START_MS + SESSION_TTL.as_millis() as u64;
-    let log_time = LogTimeRow { ms, version: STATE_VERSION, ship_epoch: None };
+    let log_time = LogTimeRow::new(ms, STATE_VERSION);
     fixture.run(job(Op::Load { rows: vec![(keys::log_time(), log_time.encode())] }));
     let pending = fixture.hold(&feed(1), client(1, 9, 3, delete("f1", false)));
     fixture.run(Proposal { wall_ms: ms + 2_000, op: Op::Tick });
