@@ -14,6 +14,14 @@ impl Client {
         Ok(api::PresignedUrl { url: format!("{}{}", self.server(), created.url), ..created })
     }
 
+    /// Creates a bearer token that only reads or uploads at one path.
+    pub async fn create_narrow_token(
+        &self,
+        request: &api::NarrowTokenRequest,
+    ) -> Result<api::NarrowToken, ApiError> {
+        self.mutate(route(&api::CREATE_NARROW_TOKEN).json(request)).await
+    }
+
     /// Returns a page of the public links at, below or above `path`, or of all that concern the caller's tenant.
     /// `after` is empty for the first page.
     pub async fn public_links(

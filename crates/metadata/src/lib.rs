@@ -34,6 +34,7 @@ pub mod principals;
 pub mod requests;
 pub mod review;
 pub mod s3;
+pub mod scope;
 pub mod shared_with_me;
 pub mod shares;
 pub mod status;

@@ -148,7 +148,7 @@ pub enum LossRequest {
     /// Returns a [`LossReport`] on one volume or on all.
     Report(Option<VolumeId>),
     /// Returns [`LostFiles`].
-    Files(LostFilesQuery),
+    Files(Box<LostFilesQuery>),
     /// Records [`Abandonment::Requested`], and returns nothing.
     Abandon(VolumeId),
     /// Makes the filers refuse new copies in a wholly abandoned volume, and returns nothing.

@@ -46,7 +46,7 @@ pub mod model;
 mod tests;
 
 // For other crates, which need not know the layers. This crate's own code names the layer.
-pub use access::{audit, authentication, grant_list, permission_query, permissions};
+pub use access::{audit, authentication, grant_list, permission_query, permissions, scope};
 pub use apply::prefetch;
 pub use contents::{
     backup, chunking, cross_tenant, encryption, fences, gc, leaves, losses, merge, reconcile, reuse, savings,

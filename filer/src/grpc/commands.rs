@@ -25,7 +25,7 @@ use crate::server::core::AddressedCommand;
 /// Decodes a command and applies this filer's limits to it.
 pub(super) fn decode_command(command: v1::Command) -> Result<AddressedCommand, Failure> {
     let Command { caller, session, sequence, mut action, md5 } = command.try_into()?;
-    if caller.tree.is_some() && matches!(action, Action::S3(_)) {
+    if (caller.tree.is_some() || caller.scope.is_some()) && matches!(action, Action::S3(_)) {
         return Err(Failure::new(ErrorCode::InvalidArgument, "an S3 command names a bucket, not a tree"));
     }
     apply_limits(&mut action)?;
@@ -37,6 +37,7 @@ pub(super) fn decode_command(command: v1::Command) -> Result<AddressedCommand, F
         details,
         options: caller.options,
         is_link: caller.is_link,
+        scope: caller.scope,
     })
 }
 

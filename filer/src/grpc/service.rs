@@ -113,7 +113,10 @@ impl v1::filer_server::Filer for Filer {
     async fn losses(&self, request: Request<v1::LossesRequest>) -> Reply<v1::LossesReply> {
         let reply = match from_postcard("losses.request", &request.get_ref().request).map_err(to_status)? {
             LossRequest::Report(volume) => self.loss_report(volume).await.map(|report| to_postcard(&report)),
-            LossRequest::Files(query) => self.lost_files(query).await.map(|files| to_postcard(&files)),
+            LossRequest::Files(query) => match query.caller.scope {
+                Some(scope) => Err(scope.refusal()),
+                None => self.lost_files(*query).await.map(|files| to_postcard(&files)),
+            },
             LossRequest::Abandon(volume) => self.abandon_copies(volume).await.map(|()| Bytes::new()),
             LossRequest::Fence(volume) => self.fence_volume(volume).await.map(|()| Bytes::new()),
             LossRequest::Fenced(volumes) => self.fenced_among(volumes).await.map(|found| to_postcard(&found)),
@@ -212,6 +215,7 @@ impl Filer {
         let caller = decode_caller(message.caller)?;
         let request = decode_request(&message.request)?;
         authorize_request(role, method, request.description())?;
+        hay_namespace::scope::check_request(&caller, &request)?;
         Ok(v1::QueryReply { reply: self.answer(read_as, caller, request).await? })
     }
 

@@ -13,9 +13,11 @@ use hay_cluster_client::filer::{Caller, Connection, SignedIn, TokenHash};
 use hay_common::clock::Clock;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{EntryId, TenantId};
+use hay_common::limits::FILE_BYTES_MAX;
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
 
+use crate::identity::narrow::{self, Narrowing};
 use crate::identity::oidc::Issuers;
 use crate::identity::presigned::Grant;
 use crate::identity::tokens::Tokens;
@@ -44,6 +46,8 @@ pub(crate) struct Authenticated {
     public_link: Option<u64>,
     /// The directory to which the caller's presigned URL is bound.
     bound_directory: Option<EntryId>,
+    /// Set for a narrow token, which also counts as presigned.
+    narrowing: Option<Narrowing>,
     connection: Option<Connection>,
     options: Option<WriteOptions>,
 }
@@ -53,7 +57,7 @@ impl Authenticated {
     ///
     /// # Errors
     /// Returns `unauthenticated` if the header is missing, repeated, malformed or of another scheme. See also
-    /// [`Issuers::verify`].
+    /// [`Issuers::verify`]. Returns `forbidden` for a narrow token, which only the native routes accept.
     pub(crate) async fn from_headers(
         headers: &HeaderMap,
         tokens: &Tokens,
@@ -61,6 +65,10 @@ impl Authenticated {
         clock: &dyn Clock,
     ) -> Result<Self, Failure> {
         let token = bearer_token(headers)?;
+        if narrow::is_narrow(token) {
+            let text = "a narrow token works only on the HTTP API's routes for files and uploads; use a key";
+            return Err(Failure::new(ErrorCode::Forbidden, text));
+        }
         if let Some((token_hash, expires_ms)) = issuers.verify(token).await? {
             return Ok(Self::from_identity(token_hash, expires_ms));
         }
@@ -87,6 +95,7 @@ impl Authenticated {
             no_follow_mounts: false,
             public_link: None,
             bound_directory: None,
+            narrowing: None,
             connection: None,
             options: None,
         }
@@ -116,6 +125,7 @@ impl Authenticated {
             is_presigned: true,
             public_link: grant.is_public_link().then(|| grant.id()),
             bound_directory: grant.directory(),
+            narrowing: Narrowing::of(grant),
             ..Self::from_signature(token_hash)
         }
     }
@@ -167,6 +177,15 @@ impl Authenticated {
         self.is_presigned
     }
 
+    pub(crate) fn narrowing(&self) -> Option<&Narrowing> {
+        self.narrowing.as_ref()
+    }
+
+    /// The most bytes that the caller may write to one file.
+    pub(crate) fn file_bytes_max(&self) -> u64 {
+        self.narrowing.map_or(FILE_BYTES_MAX, |narrowing| narrowing.scope.file_bytes_max)
+    }
+
     pub(crate) fn public_link(&self) -> Option<u64> {
         self.public_link
     }
@@ -187,9 +206,10 @@ impl Authenticated {
     }
 
     /// Rewords an `unauthenticated` error for an external identity that maps to no user, which the filer
-    /// reports as an unknown key. The message reveals nothing about other users.
+    /// reports as an unknown key. The message reveals nothing about other users. Redacts a narrow token's errors.
     pub(crate) fn explain_failure(&self, failure: Failure) -> Failure {
         match failure.code {
+            _ if self.narrowing.is_some() => narrow::redact(failure),
             ErrorCode::Unauthenticated if self.is_external => {
                 unauthenticated("the bearer token is valid, but its identity is not mapped to a user")
             }
@@ -290,6 +310,7 @@ pub(crate) fn token(caller: &Authenticated) -> Caller {
         connection: caller.connection(),
         options: caller.options,
         is_link: caller.is_presigned,
+        scope: caller.narrowing.map(|narrowing| narrowing.scope),
     }
 }
 

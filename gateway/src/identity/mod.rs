@@ -4,6 +4,7 @@ pub(crate) mod access_keys;
 pub(crate) mod auth;
 mod caller_cache;
 pub(crate) mod credentials;
+pub(crate) mod narrow;
 pub(crate) mod oidc;
 pub(crate) mod presigned;
 pub(crate) mod root_key;

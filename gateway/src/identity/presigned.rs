@@ -4,6 +4,7 @@
 //! The query parameter `signature` is, in unpadded base64url:
 //! version (1) │ salt (16) │ purpose (1) │ tree (16) │ expiry in ms (8) │ masked (32) │ tag (32)
 //! Before the salt, version 4 has a deadline in ms (8), and version 5 has that and a directory's id (16).
+//! Version 6 is a [narrow token](super::narrow), with its access (1), size limit (8) and prefix's hash (8) there.
 //!
 //! masked = SHA-256 of the key's own token ⊕ HMAC-SHA-256(cluster masking secret, salt)
 //! tag    = HMAC-SHA-256(cluster signing secret, all preceding fields ‖ cluster id ‖ decoded path)
@@ -32,6 +33,7 @@ use parking_lot::Mutex;
 use ring::hmac;
 use tokio::sync::OnceCell;
 
+use crate::identity::narrow::TokenTerms;
 use crate::identity::tokens::{AcceptedKeys, TokenKeys, mask};
 use crate::limits::{PRESIGNED_AUDIT_CACHE_MAX, PRESIGNED_AUDIT_INTERVAL};
 
@@ -55,6 +57,8 @@ pub(crate) enum UrlKind {
         /// The only directory that the URL serves. `None` for the root, which no other can replace.
         directory: Option<EntryId>,
     },
+    /// A narrow token, which is never valid in a URL.
+    Token(TokenTerms),
 }
 
 impl UrlKind {
@@ -69,6 +73,7 @@ impl UrlKind {
             Self::Archive { deadline_ms, directory: Some(id) } => {
                 [[5].as_slice(), &deadline_ms.to_be_bytes(), id.as_bytes()].concat()
             }
+            Self::Token(terms) => [vec![6], terms.encode()].concat(),
         }
     }
 
@@ -88,6 +93,7 @@ impl UrlKind {
                 let directory = Some(EntryId::from_slice(id)?);
                 Some((Self::Archive { deadline_ms: u64::from_be_bytes(*deadline), directory }, rest))
             }
+            (6, rest) => TokenTerms::decode(rest).map(|(terms, rest)| (Self::Token(terms), rest)),
             _ => None,
         }
     }
@@ -136,6 +142,10 @@ impl Grant {
     /// Whether the URL accepts any number of files into a directory.
     pub(crate) fn is_folder_upload(&self) -> bool {
         self.purpose == Purpose::Upload && (self.path.is_empty() || self.path.ends_with('/'))
+    }
+
+    pub(crate) fn is_token(&self) -> bool {
+        matches!(self.kind, UrlKind::Token(_))
     }
 
     pub(crate) fn has_password(&self) -> bool {
@@ -224,7 +234,7 @@ impl UrlSigner {
     /// # Errors
     /// Returns `unauthenticated` if it is forged, for another path or cluster, or expired.
     pub(crate) fn verify(&self, path: &str, signature: &str, now_ms: u64) -> Result<Grant, Failure> {
-        match self.read(path, signature) {
+        match self.read(path, signature).filter(|grant| !grant.is_token()) {
             Some(grant) if now_ms < grant.expires_ms => Ok(grant),
             Some(_) => {
                 Err(Failure::new(ErrorCode::Unauthenticated, "this link has expired; ask for a new one"))
@@ -253,7 +263,7 @@ impl UrlSigner {
         [fields, self.cluster.as_bytes(), path.as_bytes()].concat()
     }
 
-    fn read(&self, path: &str, signature: &str) -> Option<Grant> {
+    pub(super) fn read(&self, path: &str, signature: &str) -> Option<Grant> {
         let bytes = URL_SAFE_NO_PAD.decode(signature).ok()?;
         let (fields, tag) = bytes.split_last_chunk::<TAG_BYTES>()?;
         let keys = self.keys.verify(&self.message(fields, path), tag)?;

@@ -21,6 +21,7 @@ use crate::transfer::ingest::store::{append, commit_reference, hash_of};
 
 /// On whose behalf chunks are encrypted.
 #[derive(Clone, Copy)]
+#[expect(clippy::large_enum_variant, reason = "a box would prevent copying, and a page has only one")]
 pub(crate) enum Authority {
     Administrator(Authenticated),
     /// The gateway's own, for what the filer has queued in this tree.

@@ -8,7 +8,6 @@ use base64::engine::general_purpose::STANDARD;
 use hay_api::TUS_MEDIA_TYPE;
 use hay_cluster_client::filer::{Intent, Upload, UploadResult, UploadStatus};
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::limits::FILE_BYTES_MAX;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, LOCATION};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use hyper::body::Body;
@@ -67,8 +66,12 @@ async fn options(app: &Arc<App>, caller: Authenticated) -> Result<Reply, HttpErr
     let headers = reply.headers_mut();
     headers.insert(TUS_RESUMABLE, VERSION);
     headers.insert(VERSION_HEADER, VERSION);
-    headers.insert("tus-extension", HeaderValue::from_static(EXTENSIONS));
-    headers.insert("tus-max-size", HeaderValue::from(FILE_BYTES_MAX));
+    let extensions = match caller.narrowing() {
+        Some(_) => EXTENSIONS.trim_end_matches(",concatenation"),
+        None => EXTENSIONS,
+    };
+    headers.insert("tus-extension", HeaderValue::from_static(extensions));
+    headers.insert("tus-max-size", HeaderValue::from(caller.file_bytes_max()));
     headers.insert("tus-checksum-algorithm", HeaderValue::from_static("sha1,sha256"));
     Ok(reply)
 }

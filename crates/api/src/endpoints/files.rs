@@ -71,6 +71,7 @@ pub(super) const READ_CONDITIONS: &[Parameter] = &[
 
 pub static READ_FILE: Endpoint<(), Binary> =
     Endpoint::get("/api/nfs/files/{*path}", "readFile", AccessLevel::Viewer)
+        .narrow(NarrowAccess::READERS)
         .summary("Reads a file, or byte ranges of it.")
         .binary_reply("application/octet-stream")
         .other_responses(&[
@@ -84,6 +85,7 @@ pub static READ_FILE: Endpoint<(), Binary> =
 
 pub static STAT_FILE: Endpoint<(), ()> =
     Endpoint::head("/api/nfs/files/{*path}", "statFile", AccessLevel::Viewer)
+        .narrow(NarrowAccess::READERS)
         .summary(
             "Returns the headers of a read without the body. `X-Haystore-Type` is `file` or `directory`.",
         )
@@ -95,6 +97,7 @@ pub static STAT_FILE: Endpoint<(), ()> =
 
 pub static STREAM_FILE: Endpoint<(), Binary> =
     Endpoint::get("/api/nfs/stream/{*path}", "streamFile", AccessLevel::Viewer)
+        .narrow(NarrowAccess::READERS)
         .summary("Reads a file. Equivalent to `readFile`.")
         .binary_reply("application/octet-stream")
         .other_responses(&[
@@ -108,6 +111,7 @@ pub static STREAM_FILE: Endpoint<(), Binary> =
 
 pub static WRITE_FILE: Endpoint<Binary, Entry> =
     Endpoint::put("/api/nfs/files/{*path}", "writeFile", AccessLevel::Editor)
+        .narrow(NarrowAccess::WRITERS)
         .summary(
             "Creates or replaces a file. A path with a trailing slash creates a directory and takes no body.",
         )
@@ -219,6 +223,7 @@ pub static CHANGE_FILE: Endpoint<Binary, Entry> =
 
 pub static LIST_DIRECTORY: Endpoint<(), EntryPage> =
     Endpoint::get("/api/nfs/list/{*path}", "listDirectory", AccessLevel::Viewer)
+        .narrow(NarrowAccess::READERS)
         .summary("Lists a directory, sorted bytewise by path.")
         .query(&[
             RECURSIVE,

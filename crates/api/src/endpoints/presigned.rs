@@ -1,4 +1,4 @@
-//! Presigned URLs and public links.
+//! Presigned URLs, narrow tokens and public links.
 
 use hay_common::error::ErrorCode::{self, *};
 
@@ -20,6 +20,15 @@ pub static PRESIGN: Endpoint<PresignRequest, PresignedUrl> =
         )
         .status(201)
         .errors(CREATION_ERRORS);
+
+pub static CREATE_NARROW_TOKEN: Endpoint<NarrowTokenRequest, NarrowToken> =
+    Endpoint::post("/api/nfs/narrow-tokens", "createNarrowToken", AccessLevel::Viewer)
+        .summary(
+            "Creates a bearer token that only reads or uploads at one path, for at most 12 hours. A token \
+             that writes requires `editor` access.",
+        )
+        .status(201)
+        .errors(&[Forbidden, IsDirectory, IsLink]);
 
 pub static READ_PRESIGNED: Endpoint<(), Binary> =
     Endpoint::get("/api/nfs/presigned/{*path}", "readPresigned", AccessLevel::Presigned)

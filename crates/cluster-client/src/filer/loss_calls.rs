@@ -19,7 +19,7 @@ impl FilerClient {
 
     /// Returns a page of the files that cannot be read.
     pub async fn lost_files(&self, query: LostFilesQuery) -> Result<LostFiles, Failure> {
-        from_postcard("losses.reply", &self.call_losses(LossRequest::Files(query)).await?)
+        from_postcard("losses.reply", &self.call_losses(LossRequest::Files(Box::new(query))).await?)
     }
 
     /// Has the unreadable copies in a volume marked as abandoned, in the background. Idempotent.

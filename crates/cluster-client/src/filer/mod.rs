@@ -60,6 +60,7 @@ pub use hay_metadata::principals::*;
 pub use hay_metadata::requests;
 pub use hay_metadata::review;
 pub use hay_metadata::s3;
+pub use hay_metadata::scope;
 pub use hay_metadata::shared_with_me::*;
 pub use hay_metadata::shares::*;
 pub use hay_metadata::status::*;

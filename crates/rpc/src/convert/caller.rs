@@ -7,7 +7,7 @@ use hay_common::error::{ErrorCode, Failure};
 use hay_metadata::caller::{Caller, Connection, TokenHash};
 use hay_metadata::leases::WriteOptions;
 
-use super::encoded::{from_postcard, to_postcard};
+use super::encoded::{from_optional_postcard, from_postcard, to_optional_postcard, to_postcard};
 use super::{ConvertError, WireId, array, encode_optional, optional, required};
 use crate::v1;
 
@@ -31,6 +31,7 @@ impl From<Caller> for v1::Caller {
             is_link: caller.is_link,
             write_options: caller.options.as_ref().map(to_postcard).unwrap_or_default(),
             mirror_run: caller.options.and_then(|options| options.mirror_run),
+            scope: to_optional_postcard(caller.scope.as_ref()),
         }
     }
 }
@@ -55,6 +56,7 @@ impl TryFrom<v1::Caller> for Caller {
             connection: peer.map(|peer| Connection { peer, is_tls: caller.is_tls }),
             options: options.map(|options| WriteOptions { mirror_run: caller.mirror_run, ..options }),
             is_link: caller.is_link,
+            scope: from_optional_postcard("caller.scope", &caller.scope)?,
             tree: optional("caller.tree", &caller.tree)?,
             token: TokenHash::from_wire("caller.token_hash", &caller.token_hash)?,
         })

@@ -9,7 +9,9 @@ use hay_metadata::files::BeginPut;
 use hay_metadata::leases::WriteOptions;
 use hay_namespace::command::denials::Attempt;
 use hay_namespace::command::description::{Description, Record, describe};
-use hay_namespace::command::{Action, Change, ClientCommand, Details, NewContent, Op, PutFile, Reply};
+use hay_namespace::command::{
+    Action, Caller, Change, ClientCommand, Details, NewContent, Op, PutFile, Reply,
+};
 use hay_namespace::query::{self, ContentHint, PutCheck};
 use hay_namespace::rows::Rows;
 use hay_namespace::schema::shares::SharingAnswer;
@@ -92,11 +94,11 @@ impl Core {
             // From now on, staged plaintext is checked against the encryption policy.
             self.staging.set_encrypting(true);
         }
-        let AddressedCommand { mut command, tree, details, options, is_link } = match addressed.command.action
-        {
-            Action::PutStaged(_) | Action::AppendStaged(..) => self.admit_staged(addressed).await?,
-            _ => addressed,
-        };
+        let AddressedCommand { mut command, tree, details, options, is_link, scope } =
+            match addressed.command.action {
+                Action::PutStaged(_) | Action::AppendStaged(..) => self.admit_staged(addressed).await?,
+                _ => addressed,
+            };
         let labels = command.action.take_labels();
         // The refusal of an append can have other causes than the limit on staged bytes.
         let is_staged = matches!(&command.action, Action::PutStaged(put) if put.data.length() > 0);
@@ -120,6 +122,10 @@ impl Core {
         };
         let op = match labels {
             Some(labels) => Op::WithLabels(labels, Box::new(op)),
+            None => op,
+        };
+        let op = match scope {
+            Some(scope) => Op::Scoped(scope, Box::new(op)),
             None => op,
         };
         let op = if is_link { Op::ThroughLink(Box::new(op)) } else { op };
@@ -190,8 +196,9 @@ impl Core {
         let action = Action::PutFile(PutFile { content, ..PutFile::clone(&put) });
         let command = ClientCommand { token: caller.token, session, sequence, action };
         let details = Details { md5, connection: caller.connection };
-        let (tree, options, is_link) = (caller.tree, caller.options, caller.is_link);
-        let answer = self.commit(AddressedCommand { command, tree, details, options, is_link }).await?;
+        let Caller { tree, options, is_link, scope, .. } = caller;
+        let answer =
+            self.commit(AddressedCommand { command, tree, details, options, is_link, scope }).await?;
         Ok(BeginOutcome::Done(checked, answer))
     }
 }

@@ -49,7 +49,7 @@ impl Core {
 
     /// Rejects a put that would fail, before its bytes enter every filer's log. The common case is one
     /// advisory read of cached rows, without a snapshot. The full checks of `Begin` run only for a
-    /// conditional put or when that read is inconclusive, as near a quota.
+    /// conditional put, for a narrow token, or when that read is inconclusive, as near a quota.
     async fn admit(
         &self,
         caller: Caller,
@@ -59,6 +59,7 @@ impl Core {
         let (bytes, objects) = put.max_usage();
         let query = move |rows: &dyn Rows| certainly_fits_quota(rows, caller, bytes, objects);
         if put.file.condition == Condition::default()
+            && caller.scope.is_none()
             && self.reader.query_for(caller.into(), Effort::Advisory, query).await == Ok(true)
         {
             return Ok(());

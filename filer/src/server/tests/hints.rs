@@ -47,7 +47,14 @@ impl Tenants {
         self.sequence += 1;
         let command =
             ClientCommand { token, session: SessionId::from_random(9), sequence: self.sequence, action };
-        AddressedCommand { command, tree: None, details: Default::default(), options: None, is_link: false }
+        AddressedCommand {
+            command,
+            tree: None,
+            details: Default::default(),
+            options: None,
+            is_link: false,
+            scope: None,
+        }
     }
 
     async fn act(&mut self, token: TokenHash, action: Action) {

@@ -28,6 +28,7 @@ const VARIANTS = [
   ['set_role', /^enabled$/, 'Enable user'],
   ['set_role', /^key disabled/, 'Disable key'],
   ['set_role', /^key enabled/, 'Enable key'],
+  ['create_share', /^presigned narrow /, 'Create narrow token'],
   ['create_share', /^presigned /, 'Create presigned URL'],
   ['create_share', /^public /, 'Create public link'],
   ['revoke_share', /^public /, 'Revoke public link'],

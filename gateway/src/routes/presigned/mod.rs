@@ -1,6 +1,7 @@
-//! The routes that create and serve presigned URLs (docs/design/sharing.md).
+//! The routes that create and serve presigned URLs and narrow tokens (docs/design/sharing.md).
 
 mod create;
+mod create_token;
 mod download;
 mod media_type;
 mod pages;
@@ -10,6 +11,7 @@ mod public_links;
 mod target;
 mod upload;
 mod upload_path;
+pub(super) mod use_token;
 
 use hay_api::{DOWNLOAD, ENTRY, PAGE_AFTER, PREVIEW, READ_PRESIGNED, SIGNATURE, UNLOCK, UPLOAD_NAME};
 use hay_cluster_client::filer::Action;
@@ -18,6 +20,7 @@ use hay_common::error::{ErrorCode, Failure};
 use http::StatusCode;
 
 use self::create::create;
+use self::create_token::create_token;
 use crate::admission::Admission;
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
@@ -36,6 +39,7 @@ const PREFIX: &str = "/api/nfs/presigned/";
 pub(super) fn operations() -> Vec<Operation> {
     let mut operations = vec![
         serve!(PRESIGN, create(call, identity, body)),
+        serve!(CREATE_NARROW_TOKEN, create_token(call, identity, body)),
         serve_raw!(READ_PRESIGNED, |call| serve(call)).label(RouteLabel::Get),
         serve_raw!(WRITE_PRESIGNED, |call| serve(call)).label(RouteLabel::Put),
     ];
@@ -59,10 +63,15 @@ pub(super) fn authenticate(
     let signature = query.text(SIGNATURE);
     let grant =
         app.credentials.url_signer.verify(&path::decode(raw_path)?, signature, app.deps.clock.wall_ms())?;
+    Ok(accept(admission, grant, request))
+}
+
+/// Returns the caller of a verified grant, and leaves the grant in the request.
+fn accept(admission: &Admission, grant: Grant, request: &mut HttpRequest) -> Authenticated {
     let caller = Authenticated::from_grant(&grant);
     admission.notes.lock().link = Some(grant.id());
     request.head.extensions.insert(grant);
-    Ok(caller)
+    caller
 }
 
 async fn serve(

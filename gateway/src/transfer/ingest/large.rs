@@ -453,9 +453,12 @@ impl<W: FileWrite> LargeUpload<W> {
         digest: Option<Digest>,
     ) -> Self {
         let (uploader, path) = write.uploader();
+        let size_max = match uploader.caller().narrowing() {
+            Some(narrowing) => narrowing.scope.file_bytes_max,
+            None => W::BYTES_MAX,
+        };
         let ingest = BodyIngest::new(writes, uploader, session, None);
-        let ingest =
-            BodyIngest { declared_length, digest, size_max: W::BYTES_MAX, path, is_put: true, ..ingest };
+        let ingest = BodyIngest { declared_length, digest, size_max, path, is_put: true, ..ingest };
         Self { ingest, write }
     }
 

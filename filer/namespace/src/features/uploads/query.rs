@@ -8,6 +8,7 @@ use hay_permissions::Relation;
 
 use super::{load_in_progress, received_totals, upload_not_found};
 use crate::access::permissions::{RequiredAccess, authorize_for};
+use crate::access::scope::as_uploader;
 use crate::command::Caller;
 use crate::contents::leaves::refs_number;
 use crate::limits::{LIST_PAGE_BYTES_MAX, UPLOAD_PAGE_CHUNKS};
@@ -41,7 +42,8 @@ pub enum UploadState {
 }
 
 fn authorize_uploader(rows: &dyn Rows, caller: Caller) -> OpResult<TokenRow> {
-    authorize_for(rows, caller, RequiredAccess::AnywhereInTree(Relation::EDITOR))
+    let auth = authorize_for(rows, caller, RequiredAccess::AnywhereInTree(Relation::EDITOR))?;
+    Ok(as_uploader(caller.scope, &auth))
 }
 
 /// Returns one of the caller's uploads.

@@ -334,6 +334,7 @@ impl Model {
             | Action::Undo(_)
             | Action::Lease(_)
             | Action::Presigned(_)
+            | Action::NarrowToken(_)
             | Action::CreatePublicLink { .. }
             | Action::CreateProtectedLink { .. }
             | Action::RevokePublicLink { .. }
