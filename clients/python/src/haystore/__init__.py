@@ -1,7 +1,7 @@
 """Client for the Haystore file store. Installing it also registers `hay://` with fsspec."""
 
-from . import errors, models
+from . import errors, events, models
 from .client import Client
 from .errors import HaystoreError
 
-__all__ = ["Client", "HaystoreError", "errors", "models"]
+__all__ = ["Client", "HaystoreError", "errors", "events", "models"]

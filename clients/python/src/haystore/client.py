@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, date, datetime
 from hashlib import sha256
 from typing import Any, Literal, Self, Unpack, cast, overload
+from urllib.parse import quote
 
 from . import _batch, _batch_write, _diff, _download, errors, models
 from ._config import LocalPath, resolve
@@ -375,6 +376,56 @@ class Client:
     def namespaces(self) -> Iterator[models.Namespace]:
         return self._http.items("namespaces", "namespaces")
 
+    def create_narrow_token(
+        self,
+        path: str,
+        access: models.NarrowAccess,
+        *,
+        max_size: int | str | None = None,
+        expires_in: int | None = None,
+    ) -> models.NarrowToken:
+        """Returns a token for one file or, with a trailing slash, for a directory and everything below it.
+
+        `write` and `create` need `max_size`, which limits each file. `expires_in` is an hour by default.
+        """
+        if not path:
+            raise errors.InvalidPath('the path of the token is empty; pass "/" for the whole tree')
+        body = {"path": path, "access": access, "max_size": max_size, "expires_in": expires_in}
+        return cast(models.NarrowToken, self.request("POST", "narrow-tokens", body))
+
+    # Tenants, for provisioners and administrators
+
+    def create_tenant(self, name: str) -> models.Tenant:
+        """Creates a tenant, which has no key and no quota yet."""
+        return cast(models.Tenant, self.request("POST", "tenants", {"name": name}))
+
+    def tenants(self) -> Iterator[models.Tenant]:
+        return self._http.items("tenants", "tenants")
+
+    def delete_tenant(self, tenant: str) -> None:
+        """Deletes a tenant with all of its files and keys. Its usage stays in the export."""
+        self._http.call("DELETE", f"tenants/{_segment(tenant)}")
+
+    def set_quota(self, tenant: str, **limits: Unpack[models.QuotaLimits]) -> models.Tenant:
+        """Replaces the whole quota: a limit that is not given is removed."""
+        return cast(models.Tenant, self._http.call("PUT", f"tenants/{_segment(tenant)}/quota", limits))
+
+    def create_key(
+        self, tenant: str, name: str, access: models.KeyAccess, *, expires_at: str | date | None = None
+    ) -> models.CreatedKey:
+        """Creates a key of a tenant. The server never shows its `token` again."""
+        body = {"tenant": _required(tenant), "name": name, "access": access, "expires_at": _time(expires_at)}
+        return cast(models.CreatedKey, self.request("POST", "keys", body))
+
+    def revoke_key(self, tenant: str, name: str) -> None:
+        """Ends a key and its narrow tokens."""
+        self._http.call("DELETE", f"keys/{_segment(name)}", query={"tenant": _required(tenant)})
+
+    def export_usage(self, first_day: date, last_day: date) -> Iterator[models.ExportedUsage]:
+        """Yields the usage of each tenant, also of deleted ones. The days are in UTC, and both are included."""
+        period = {"from": f"{first_day:%Y-%m-%d}", "to": f"{last_day:%Y-%m-%d}"}
+        return self._http.items("usage/export", "tenants", **period)
+
     # Snapshots
 
     def create_snapshot(self, name: str, path: str) -> models.Snapshot:
@@ -452,6 +503,20 @@ def _handle_errors(results: Iterable[tuple[str, Any]], on_error: str) -> Iterato
 
 def _directory(path: str) -> str:
     return path.removesuffix("/") + "/"
+
+
+def _required(name: str) -> str:
+    """Without a tenant's name, a call would apply to the caller's own tenant."""
+    if not name:
+        raise errors.InvalidArgument("the name is empty; pass a name or an ID")
+    return name
+
+
+def _segment(name: str) -> str:
+    """Encodes a name, so that it cannot select another route."""
+    if name in (".", ".."):
+        raise errors.InvalidArgument(f"{name!r} is not a name; pass a name or an ID")
+    return quote(_required(name), safe="")
 
 
 def _time(value: str | date | None) -> str | None:

@@ -31,6 +31,10 @@ class UnusableNames(HaystoreError):
     """The local disk refuses some names of a download, or treats them as equal. The other files were saved."""
 
 
+class InvalidSignature(HaystoreError):
+    """A webhook request is unsigned, forged or too old."""
+
+
 class ApiError(HaystoreError):
     """A refused or failed request. Raised as such if the code is unknown or, as from a proxy, absent."""
 

@@ -7,6 +7,8 @@ from typing import Literal, NotRequired, TypedDict
 
 EntryType = Literal["file", "directory", "symlink", "mount"]
 Permission = Literal["viewer", "editor", "owner"]
+KeyAccess = Literal["read", "write"]
+NarrowAccess = Literal["read", "write", "create"]
 
 
 class WriteOptions(TypedDict, total=False):
@@ -189,3 +191,89 @@ class Namespace(TypedDict):
     files: int
     directories: int
     logical_bytes: int
+
+
+class NarrowToken(TypedDict):
+    token: str
+    id: str
+    path: str
+    access: NarrowAccess
+    max_size: int | None
+    expires_at: str
+
+
+class QuotaLimits(TypedDict, total=False):
+    """Sizes are bytes, or text such as "1.5GiB". A hard limit refuses writes, and a soft one warns."""
+
+    hard_bytes: int | str | None
+    soft_bytes: int | str | None
+    hard_objects: int | None
+    soft_objects: int | None
+
+
+class Quota(TypedDict):
+    hard_bytes: int | None
+    soft_bytes: int | None
+    hard_objects: int | None
+    soft_objects: int | None
+
+
+class Tenant(TypedDict):
+    """`tenant` is the ID, which stays the same when the tenant is renamed."""
+
+    tenant: str
+    name: str
+    created: str
+    suspended: str | None
+    deleted: str | None
+    is_provisioner: bool
+    provisioner: str | None
+    quota: Quota
+    files: int
+    directories: int
+    logical_bytes: int
+    uploading_bytes: int
+
+
+class CreatedKey(TypedDict):
+    tenant: str
+    name: str
+    access: KeyAccess
+    token: str
+    access_key_id: str
+    expires_at: str | None
+
+
+class TierBytes(TypedDict):
+    hot: int
+    warm: int
+    cold: int
+
+
+class Usage(TypedDict):
+    """`bytes` and `files` are those at the end of the period. Only administrators get `tier_bytes`."""
+
+    stored_byte_hours: int
+    charged_byte_hours: int
+    bytes: int
+    files: int
+    shared_in_bytes: int
+    shared_out_bytes: int
+    charging: str
+    requests: int
+    sent_bytes: int
+    received_bytes: int
+    tier_bytes: TierBytes | None
+
+
+class DailyUsage(Usage):
+    day: str
+
+
+class ExportedUsage(TypedDict):
+    tenant: str
+    name: str | None
+    kind: Literal["tenant", "namespace", "unknown"]
+    deleted: bool
+    days: list[DailyUsage]
+    total: Usage
