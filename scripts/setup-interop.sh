@@ -159,6 +159,9 @@ provide_with python-clients "$*" install_python_packages "$@"
 command -v java >/dev/null 2>&1 || provide java openjdk 25
 set -- openapi-generator-cli==7.29.0 pydantic==2.14.4 python-dateutil==4.0.0 urllib3==2.8.1
 provide_with openapi-generator "$*" install_python_packages "$@"
+# The generator calls the API of TypeScript 5. The linters' TypeScript checks its output.
+set -- openapi-typescript@7.13.0 typescript@5.9.3 openapi-fetch@0.17.0
+provide_with openapi-typescript "$*" install_node_packages "$@"
 
 # conda-forge's Prometheus has no promtool. Debian's package is only unpacked: installing it would start a server.
 prefix=$cache/promtool

@@ -1,6 +1,7 @@
-"""A client that openapi-generator makes from the served document works against the server."""
+"""Clients that are generated from the served document work."""
 
 import os
+import shutil
 import subprocess
 
 import pytest
@@ -29,6 +30,21 @@ def test_generated_python_client(new_server, tmp_path):
         generate += "apiDocs=false,modelDocs=false,apiTests=false,modelTests=false"
         for command in (generate.split(), ["python", "-B", ROOT / "tests/system/tools/generated_client.py"]):
             subprocess.run(command, cwd=tmp_path, env=environment, stdout=subprocess.DEVNULL, check=True)
+
+
+@pytest.mark.interop
+def test_generated_typescript_client_type_checks(tenant, tmp_path):
+    (tmp_path / "openapi.json").write_bytes(tenant.native("GET", "openapi.json").content)
+    (tmp_path / "node_modules").symlink_to(ROOT / ".cache/openapi-typescript/lib/node_modules")
+    shutil.copy(ROOT / "tests/system/tools/generated_client.ts", tmp_path)
+    programs = ":".join(
+        f"{ROOT}/.cache/{name}/bin" for name in ("linters", "openapi-typescript", "javascript")
+    )
+    for command in (
+        "openapi-typescript openapi.json -o haystore.ts",
+        "tsc --noEmit --strict generated_client.ts",
+    ):
+        subprocess.run(command.split(), cwd=tmp_path, env={"PATH": programs}, check=True)
 
 
 def test_every_cursor_has_the_type_of_its_parameter(tenant):
