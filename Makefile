@@ -151,11 +151,11 @@ lint-scripts: setup-tests
 	shellcheck .ci/run scripts/*.sh tests/kubernetes/cluster/*.sh deploy/debian/post* deploy/debian/prerm deploy/minio/*
 	rustfmt --check scripts/*.rs
 	clippy-driver --edition 2024 -Dwarnings --emit=metadata --out-dir '$(TARGET_DIR)' scripts/can_listen.rs
-	.cache/python/bin/ruff check --no-cache --quiet tests bench scripts clients
-	.cache/python/bin/ruff format --no-cache --quiet --diff bench tests/system scripts clients
+	.cache/python/bin/ruff check --no-cache --quiet tests bench scripts clients examples
+	.cache/python/bin/ruff format --no-cache --quiet --diff bench tests/system scripts clients examples
 	.cache/python/bin/mypy --strict --no-error-summary --cache-dir target/mypy --exclude release_check/tests bench scripts
 	.cache/python/bin/mypy --strict --no-error-summary --cache-dir target/mypy \
-		--config-file clients/python/pyproject.toml clients/python/src
+		--config-file clients/python/pyproject.toml clients/python/src examples/multi-tenant-service
 	.cache/python/bin/python -B scripts/http_reference.py --check
 
 lint-console: ## Run Prettier, ESLint and the TypeScript checker on the web console

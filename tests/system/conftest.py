@@ -9,6 +9,7 @@ from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
+import requests
 
 # No client may look for credentials, settings or a proxy outside the test.
 for name in [name for name in os.environ if name.startswith("AWS_") or name.lower().endswith("_proxy")]:
@@ -19,6 +20,7 @@ os.environ |= {"AWS_SHARED_CREDENTIALS_FILE": os.devnull}
 pytest.register_assert_rewrite("sites")
 
 from bench import fuse
+from bench.processes import Group, free_address
 
 from harness import Tenant, client
 from mounts import Mount
@@ -127,3 +129,37 @@ def new_mount(needs_fuse):
 @pytest.fixture
 def mount(new_mount, tenant):
     return new_mount(tenant)
+
+
+@pytest.fixture
+def browser(tmp_path):
+    """Returns a function that sends a WebDriver command to headless Chromium."""
+    if not shutil.which("chromedriver"):
+        pytest.skip("chromedriver is not installed; run `scripts/setup.sh tests`")
+    group, address = Group(tmp_path / "browser"), free_address()
+    arguments = [
+        "--headless=new",
+        "--disable-gpu",
+        "--disable-dev-shm-usage",
+        "--disable-background-networking",
+    ]
+    arguments.append("--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1")
+    # Chromium does not start as root with its sandbox.
+    arguments += ["--no-sandbox"] if os.geteuid() == 0 else []
+
+    def command(route, **body):
+        response = requests.post(f"http://{address}/session{route}", json=body, timeout=240)
+        assert response.ok, response.text
+        return response.json()["value"]
+
+    try:
+        group.start("driver", [shutil.which("chromedriver"), f"--port={address.split(':')[1]}"])
+        group.wait_for(lambda: requests.get(f"http://{address}/status", timeout=60))
+        options = {"goog:chromeOptions": {"args": arguments}, "timeouts": {"script": 200_000}}
+        session = command("", capabilities={"alwaysMatch": options})["sessionId"]
+        try:
+            yield lambda route, **body: command(f"/{session}/{route}", **body)
+        finally:
+            requests.delete(f"http://{address}/session/{session}", timeout=60)
+    finally:
+        group.remove()

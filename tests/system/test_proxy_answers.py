@@ -1,9 +1,7 @@
 """Every client behind a real nginx that has its default limits, or answers in place of the gateway."""
 
 import json
-import os
 import random
-import shutil
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -11,8 +9,6 @@ from contextlib import contextmanager
 from types import SimpleNamespace
 
 import pytest
-import requests
-from bench.processes import Group, free_address
 
 from harness import MIB, Tenant, unique
 from migration import Migration, Proxy
@@ -276,40 +272,6 @@ def test_migration_waits_for_a_source_behind_a_proxy(front, server, tenant, tmp_
         output = process.communicate(timeout=240)
         assert process.returncode == 0, output
     assert tenant.s3.get_object(Bucket="data", Key="page")["Body"].read() == b"<html>"
-
-
-@pytest.fixture
-def browser(tmp_path):
-    """Returns a function that sends a WebDriver command to headless Chromium."""
-    if not shutil.which("chromedriver"):
-        pytest.skip("chromedriver is not installed; run `scripts/setup.sh tests`")
-    group, address = Group(tmp_path / "browser"), free_address()
-    arguments = [
-        "--headless=new",
-        "--disable-gpu",
-        "--disable-dev-shm-usage",
-        "--disable-background-networking",
-    ]
-    arguments.append("--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1")
-    # Chromium does not start as root with its sandbox.
-    arguments += ["--no-sandbox"] if os.geteuid() == 0 else []
-
-    def command(route, **body):
-        response = requests.post(f"http://{address}/session{route}", json=body, timeout=240)
-        assert response.ok, response.text
-        return response.json()["value"]
-
-    try:
-        group.start("driver", [shutil.which("chromedriver"), f"--port={address.split(':')[1]}"])
-        group.wait_for(lambda: requests.get(f"http://{address}/status", timeout=60))
-        options = {"goog:chromeOptions": {"args": arguments}, "timeouts": {"script": 200_000}}
-        session = command("", capabilities={"alwaysMatch": options})["sessionId"]
-        try:
-            yield lambda route, **body: command(f"/{session}/{route}", **body)
-        finally:
-            requests.delete(f"http://{address}/session/{session}", timeout=60)
-    finally:
-        group.remove()
 
 
 def test_the_pages_report_outages_and_pass_the_limit(front, tenant, browser):
