@@ -16,6 +16,9 @@ import requests
 from harness import Tenant, native
 from observed import assert_fields, eventually
 from servers import hay_binary
+from test_access import put_policy, statement
+from test_narrow_tokens import Visitor
+from test_public_links import create, revoke, use
 
 DATA = os.urandom(4096)
 # A fixed first day, so that the totals hold across the end of a month.
@@ -130,6 +133,49 @@ def test_clean_stop_loses_nothing_and_refused_requests_are_free(server):
     assert eventually(lambda: total(tenant)["tier_bytes"])["hot"] >= len(DATA)
     own = tenant.native("GET", "usage/report", params={"from": SINCE}).json()["total"]
     assert_fields(own, requests=3, tier_bytes=None)
+
+
+def grpc_whoami(server, token):
+    command = ["curl", "-sS", "--http2-prior-knowledge", "--noproxy", "*", "-o", "/dev/null"]
+    command += ["-H", "content-type: application/grpc", "-H", f"authorization: Bearer {token}"]
+    command += ["--data-binary", "@-", f"{server.native_url}/haystore.api.v1.Accounts/Whoami"]
+    subprocess.run(command, input=bytes(5), check=True, timeout=60)
+
+
+def test_every_api_counts_once_and_strangers_cost_nothing(server):
+    caller, sharer, owner = Tenant(server), tenant_with_file(server), Tenant(server)
+    bucket = owner.new_bucket()
+    # Unsigned requests have a tenant only if a part of the bucket is public.
+    put_policy(owner.s3, bucket, statement("Allow", "*", "s3:GetObject", f"{bucket}/open/*"))
+    grpc_whoami(server, caller.token)
+
+    link, writer = create(sharer, "bucket/file"), Visitor(sharer, "/bucket/", "write")
+    presigned = sharer.s3.generate_presigned_url("get_object", {"Bucket": "bucket", "Key": "file"})
+    assert use(server, link).content == requests.get(presigned, timeout=60).content == DATA
+    assert writer.file("GET", "bucket/file", 200).content == DATA
+    writer.file("GET", "bucket/missing", 404)
+    writer.tus_append(writer.tus_begin("/bucket/tus", len(DATA)), 0, DATA)
+    revoke(sharer, link)
+    grpc_whoami(server, writer.token)
+    assert [use(server, link, method).status_code for method in ("GET", "DELETE")] == [401, 405]
+
+    invalid_item = b"<Delete><Object><Key>k</Key><VersionId>x</VersionId></Object></Delete>"
+    for method, target, body in [
+        ("GET", "/file", None),
+        ("GET", "?list-type=7", None),
+        ("PUT", "?tagging", DATA),
+        ("POST", "?delete", invalid_item),
+    ]:
+        answer = requests.request(method, f"{server.s3_url}/{bucket}{target}", data=body, timeout=60)
+        assert not answer.ok, target
+    stop_and_restart(server)
+
+    assert_fields(total(caller), requests=1, received_bytes=5)
+    metered = total(sharer)
+    # The rest is the JSON of the calls that made the link and the token, and of the 404.
+    assert (metered["requests"], metered["sent_bytes"] // len(DATA)) == (9, 3)
+    assert metered["received_bytes"] // len(DATA) == 1
+    assert total(owner)["requests"] == 2, "only the creation of its bucket and its policy"
 
 
 def test_csv_and_json_cover_the_same_tenants_and_names_stay_text(server):

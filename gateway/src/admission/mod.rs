@@ -275,6 +275,10 @@ fn note_sender(admission: &Admission, sender: Option<(&KnownCaller, Subject<'_>)
     let mut notes = admission.notes.lock();
     notes.identify(sender.map(|(caller, subject)| caller.tally(subject)));
     notes.key_name = sender.and_then(|(caller, _)| caller.key_name());
+    notes.has_only_url = sender.is_some_and(|(_, subject)| match subject {
+        Subject::Caller(caller) => caller.is_presigned() && caller.narrowing().is_none(),
+        Subject::Bucket(_) => true,
+    });
 }
 
 /// Whether the gateway may have to keep a considerable part of a response until the client reads it.

@@ -15,6 +15,8 @@ pub(crate) struct Notes {
     pub(crate) key_name: Option<Arc<str>>,
     /// The id of a public link or a native presigned URL whose signature is valid.
     pub(crate) link: Option<u64>,
+    /// The sender has only a URL, so its request can fail before its access is checked.
+    pub(crate) has_only_url: bool,
     pub(crate) operation: Option<OperationName>,
     /// The bucket, if the host name selects it.
     pub(crate) host_bucket: Option<String>,

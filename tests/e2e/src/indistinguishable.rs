@@ -52,12 +52,10 @@ type WorkCounters = BTreeMap<String, u64>;
 fn work_counters(server: &Server) -> WorkCounters {
     let metrics = server.metrics();
     let request_methods = ["begin", "append_batch", "append", "commit_batch", "perform"];
-    let mut all: WorkCounters = metrics
-        .by_label("hay_rpc_client_calls_total", "method")
-        .into_iter()
-        .filter(|(method, _)| request_methods.contains(&method.as_str()))
-        .map(|(method, calls)| (method, calls as u64))
-        .collect();
+    let calls = metrics.by_label("hay_rpc_client_calls_total", "method");
+    // A method has no series before its first call, which may be a report of traffic at any moment.
+    let count = |method: &str| (method.to_owned(), calls.get(method).map_or(0, |calls| *calls as u64));
+    let mut all: WorkCounters = request_methods.into_iter().map(count).collect();
     for name in ["hay_volume_appends_total", "hay_volume_append_bytes_total", "hay_volume_syncs_total"] {
         all.insert(name.to_owned(), metrics.sum(name) as u64);
     }

@@ -113,8 +113,9 @@ pub(crate) async fn delete_objects(request: &Arc<S3Request>, document: &[u8]) ->
     let deletes = items.into_iter().map(|item| async move {
         match item.delete(request, context.clone()).await {
             Err(failure) if ends_batch(&failure) => Err(failure),
-            Err(failure) if S3Code::of(&failure).0 == S3Code::AccessDenied => {
-                // The first denial ends the batch if it does not depend on the key.
+            Err(failure) if request.is_anonymous || S3Code::of(&failure).0 == S3Code::AccessDenied => {
+                // The first denial ends the batch if it does not depend on the key. An invalid item fails before
+                // its access is checked, and must not give a stranger a success that the bucket's owner pays for.
                 checked.get_or_try_init(|| request.query::<()>(S3Read::CheckDelete)).await?;
                 Ok((item, Err(failure)))
             }
