@@ -53,7 +53,6 @@ def test_it_manages_its_tenants_with_the_cli(shop):
     assert json.loads(hay(shop, "--json", "whoami").stdout)["role"] == "provisioner"
     hay(shop, "tenant", "create", name)
     hay(shop, "tenant", "quota", name, "--bytes", "10")
-    hay(shop, "tenant", "limit", name, "--requests", "500")
     token = json.loads(hay(shop, "--json", "key", "create", name, "app").stdout)["token"]
     assert not native(shop.server, token, "GET", "whoami").json()["provisioner"]
     native(shop.server, token, "PUT", "files/f", data=b"x")
@@ -61,18 +60,34 @@ def test_it_manages_its_tenants_with_the_cli(shop):
     shop.file("GET", f"tenant:{name}/f", expect=404)
     assert json.loads(hay(shop, "--json", "tenant", "show", name).stdout)["provisioner"] == shop.id
 
-    hay(shop, "tenant", "suspend", name)
-    native(shop.server, token, "GET", "whoami", expect=403)
-    hay(shop, "tenant", "resume", name)
     hay(shop, "key", "revoke", name, "app", "--yes")
     native(shop.server, token, "GET", "whoami", expect=401)
     records = shop.admin("GET", "audit", params={"tenant": name}).json()["records"]
     assert {"create_tenant", "set_quota", "create_key", "revoke_key"} <= {r["action"] for r in records}
 
-    hay(shop, "tenant", "rename", name, f"{name}-2")
+    shop.admin("POST", f"tenants/{name}/rename", json={"name": f"{name}-2"})
     assert names(shop) == [f"{name}-2"]
     hay(shop, "tenant", "delete", f"{name}-2", "--yes", "--no-wait")
     assert names(shop) == []
+
+
+def test_suspensions_and_rate_limits_hold_against_it(shop):
+    customer = shop.create()
+    route = f"tenants/{customer.name}"
+    shop.admin("PUT", f"{route}/limits", json={"requests_per_s": 500})
+    shop.native("PUT", f"{route}/limits", json={}, expect=403)
+    assert shop.native("GET", f"{route}/limits").json()["requests_per_s"] == 500
+    shop.native("POST", f"{route}/rename", json={"name": unique("customer")}, expect=403)
+    shop.native("POST", f"{route}/suspend", expect=403)
+
+    shop.admin("POST", f"{route}/suspend")
+    shop.native("POST", f"{route}/resume", expect=403)
+    for dry_run in "true", "false":
+        shop.native("DELETE", route, params={"dry_run": dry_run}, expect=403)
+    made = shop.native("POST", "keys", json={"tenant": customer.name, "name": "new", "access": "write"})
+    native(shop.server, made.json()["token"], "GET", "whoami", expect=403)
+    shop.admin("POST", f"{route}/resume")
+    shop.native("DELETE", route)
 
 
 def test_it_outlives_its_keys_and_only_they_have_the_role(shop):

@@ -111,10 +111,15 @@ async fn set_provisioner(
 /// tenant.
 async fn delete(call: Call<'_>) -> Result<Reply, HttpError> {
     let Call { app, caller, name, .. } = call;
-    let caller_id = app.provisioner(&caller).await?.principal.id;
+    let principal = app.provisioner(&caller).await?.principal;
     let dry_run = call.query.flag(api::DRY_RUN);
     if dry_run {
         let tenant = find_tenant(app, &caller, name).await?;
+        if tenant.suspended_ms.is_some() && !principal.administrator {
+            let text =
+                format!("tenant {name:?} is suspended; ask a cluster administrator to resume or delete it");
+            return Err(HttpError::new(ErrorCode::Forbidden, text));
+        }
         let keys = app
             .deps
             .filer
@@ -131,7 +136,7 @@ async fn delete(call: Call<'_>) -> Result<Reply, HttpError> {
     }
     let fingerprint = Fingerprint::new("delete tenant").with(name.as_bytes());
     let tenant = change_by_name(call, fingerprint, |tenant| Change::DeleteTenant { tenant }).await?;
-    tracing::info!(by = %caller_id, name, %tenant, "tenant deleted");
+    tracing::info!(by = %principal.id, name, %tenant, "tenant deleted");
     Ok(reply::json(StatusCode::ACCEPTED, &api::DeletedTenant { id: tenant }))
 }
 

@@ -62,7 +62,7 @@ pub static GET_RATE_LIMITS: Endpoint<(), RateLimits> =
         .errors(&[NotFound]);
 
 pub static SET_RATE_LIMITS: Endpoint<SetRateLimitsRequest, RateLimits> =
-    Endpoint::put("/api/nfs/tenants/{tenant}/limits", "setRateLimits", AccessLevel::Provisioner)
+    Endpoint::put("/api/nfs/tenants/{tenant}/limits", "setRateLimits", AccessLevel::Administrator)
         .summary(
             "Replaces a tenant's rate limits, which apply per gateway. Omitted or null fields mean \
              unlimited.",
@@ -70,19 +70,19 @@ pub static SET_RATE_LIMITS: Endpoint<SetRateLimitsRequest, RateLimits> =
         .errors(&[NotFound]);
 
 pub static SUSPEND_TENANT: Endpoint<(), Tenant> =
-    Endpoint::post("/api/nfs/tenants/{tenant}/suspend", "suspendTenant", AccessLevel::Provisioner)
+    Endpoint::post("/api/nfs/tenants/{tenant}/suspend", "suspendTenant", AccessLevel::Administrator)
         .summary("Suspends a tenant. Its keys are rejected, and the files it shares are hidden.")
         .idempotent()
         .errors(&[NotFound, PreconditionFailed]);
 
 pub static RESUME_TENANT: Endpoint<(), Tenant> =
-    Endpoint::post("/api/nfs/tenants/{tenant}/resume", "resumeTenant", AccessLevel::Provisioner)
+    Endpoint::post("/api/nfs/tenants/{tenant}/resume", "resumeTenant", AccessLevel::Administrator)
         .summary("Resumes a suspended tenant.")
         .idempotent()
         .errors(&[NotFound, PreconditionFailed]);
 
 pub static RENAME_TENANT: Endpoint<RenameTenantRequest, Tenant> =
-    Endpoint::post("/api/nfs/tenants/{tenant}/rename", "renameTenant", AccessLevel::Provisioner)
+    Endpoint::post("/api/nfs/tenants/{tenant}/rename", "renameTenant", AccessLevel::Administrator)
         .summary("Renames a tenant.")
         .idempotent()
         .errors(&[NotFound, PreconditionFailed, AlreadyExists]);

@@ -4,7 +4,7 @@ use hay_common::error::ErrorCode;
 use hay_common::ids::TenantId;
 use hay_metadata::tenants::Change;
 
-use super::accounts::{is_user_key, tenant_not_found};
+use super::accounts::{existing_tenant, is_user_key, tenant_not_found};
 use super::authentication::{require_manager, require_write};
 use crate::rows::{OpResult, Order, Rows, RowsError, collect_keys, read, refuse};
 use crate::schema::keys::{self, Family};
@@ -85,12 +85,8 @@ pub(crate) fn allows(rows: &dyn Rows, auth: &TokenRow, change: &Change) -> OpRes
     let tenant = match change {
         Change::CreateTenant { .. } => return require_write(auth).map(|()| true),
         Change::DeleteTenant { tenant }
-        | Change::SuspendTenant { tenant }
-        | Change::ResumeTenant { tenant }
-        | Change::RenameTenant { tenant, .. }
         | Change::SetQuota { tenant, .. }
         | Change::SetQuotaCount { tenant, .. }
-        | Change::SetRateLimits { tenant, .. }
         | Change::RotateKey { tenant, .. }
         | Change::RevokeKey { tenant, .. }
         | Change::SetKeyDisabled { tenant, .. } => *tenant,
@@ -99,6 +95,12 @@ pub(crate) fn allows(rows: &dyn Rows, auth: &TokenRow, change: &Change) -> OpRes
     };
     require_write(auth)?;
     require_own_tenant(rows, auth, tenant)?;
+    // A suspension keeps the tenant's files, and a deletion would free its name for an unsuspended successor.
+    if matches!(change, Change::DeleteTenant { .. }) && existing_tenant(rows, tenant)?.suspended_ms.is_some()
+    {
+        let text = "the tenant is suspended; ask a cluster administrator to resume or delete it";
+        return refuse(ErrorCode::Forbidden, text);
+    }
     // With a manager's secret, it could add identities.
     if yields_user_secret(rows, change)? {
         let text = "a provisioner cannot create or rotate a user's key; use a key of the tenant's manager";

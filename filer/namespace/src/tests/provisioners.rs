@@ -1,6 +1,7 @@
 //! Tests of what the filer refuses a provisioner by itself. A gateway would refuse most of it earlier.
 
 use hay_metadata::keys::NewKey;
+use hay_metadata::tenants::RateLimits;
 
 use super::*;
 use crate::access::authentication::refuse_privileged;
@@ -60,6 +61,26 @@ fn provisioner_cannot_widen_its_role() {
             Some(ErrorCode::Unauthenticated)
         ]
     );
+}
+
+#[test]
+fn suspension_and_rate_limits_hold_against_a_provisioner() {
+    let mut rows = MemoryRows::new();
+    let mut driver = open(&mut rows);
+    let tenant = tenant_id(1);
+    driver.administer(Change::SuspendTenant { tenant }).unwrap();
+    for change in [
+        Change::SuspendTenant { tenant },
+        Change::ResumeTenant { tenant },
+        Change::DeleteTenant { tenant },
+        Change::RenameTenant { tenant, name: "other".into() },
+        Change::SetRateLimits { tenant, limits: RateLimits::default() },
+    ] {
+        assert_eq!(driver.change_principals(KEY, change.clone()), Err(ErrorCode::Forbidden), "{change:?}");
+    }
+    driver.administer(Change::RenameTenant { tenant, name: "other".into() }).unwrap();
+    driver.administer(Change::ResumeTenant { tenant }).unwrap();
+    driver.change_principals(KEY, Change::DeleteTenant { tenant }).unwrap();
 }
 
 #[test]

@@ -16,6 +16,7 @@ use crate::access::permissions::{Grantee, PermissionChange, SetPermission};
 use crate::features::principals::{PrincipalChange, PrincipalRef};
 use crate::features::tenants::{NewKey, NewSecret};
 use crate::schema::credentials::{CredentialRow, credential};
+use crate::schema::provisioning::{Provisioning, provisioned_name, provisioned_tenant};
 
 /// Checks each token row against its tenant and user, or against its credential.
 pub(super) fn audit_tokens(all_rows: &MemoryRows) {
@@ -37,6 +38,38 @@ pub(super) fn audit_tokens(all_rows: &MemoryRows) {
         assert_eq!(copied, user, "a token's role or state differs from its user's");
     }
     assert_eq!(all_rows.range(keys::all(Family::Credential)).count(), credential_count);
+    audit_provisioners(all_rows);
+}
+
+/// Checks that the provisioners' indexes list exactly their tenants, and that only their own keys have the role.
+fn audit_provisioners(all_rows: &MemoryRows) {
+    let mut provisioners: Vec<TenantId> = Vec::new();
+    let mut ids: BTreeSet<keys::Key> = BTreeSet::new();
+    let mut names: BTreeMap<keys::Key, TenantId> = BTreeMap::new();
+    for (key, row) in rows_of::<Provisioning>(all_rows, Family::Provisioning) {
+        let tenant = keys::tenant_in(&key).unwrap();
+        let existing = all_rows.get(&keys::tenant(tenant)).map(|row| TenantRow::decode(row).unwrap());
+        match row {
+            Provisioning::Provisioner => {
+                assert!(existing.is_some(), "a deleted tenant is still a provisioner");
+                provisioners.push(tenant);
+            }
+            Provisioning::ProvisionedBy(provisioner) => {
+                ids.insert(provisioned_tenant(provisioner, tenant));
+                names.extend(existing.map(|row| (provisioned_name(provisioner, &row.name), tenant)));
+            }
+        }
+    }
+    let stored_ids = all_rows.range(keys::all(Family::ProvisionedTenant)).map(|(key, _)| key.clone());
+    assert_eq!(stored_ids.collect::<BTreeSet<_>>(), ids);
+    let stored_names = rows_of::<TenantNameRow>(all_rows, Family::ProvisionedName);
+    let stored_names = stored_names.into_iter().map(|(key, row)| (key, row.tenant));
+    assert_eq!(stored_names.collect::<BTreeMap<_, _>>(), names);
+    for (key, token) in rows_of::<TokenRow>(all_rows, Family::Token) {
+        let is_own_key = token.user.is_none() && !token.administrator;
+        let has_role = is_own_key && provisioners.contains(&token.tenant);
+        assert_eq!(token.provisioner, has_role, "provisioner flag of token {key:?}");
+    }
 }
 
 pub fn principal_id(principal_number: u8) -> PrincipalId {
