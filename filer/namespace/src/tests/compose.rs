@@ -46,6 +46,16 @@ fn append_references_each_chunk_once_and_needs_the_current_file() {
     assert_eq!(driver.chunk_copy_ids(1, "log").unwrap().len(), 4);
 }
 
+/// The gateway commits an append of several chunks in this form, so that an abort cannot leave a hole in the file.
+#[test]
+fn append_without_a_last_chunk_needs_its_manifest() {
+    let mut rows = MemoryRows::new();
+    let mut driver = MultiTenant::open(&mut rows, 1);
+    driver.put(1, "log", with_copy(1, 3_001));
+    let append = append_to(&driver, "log", 1, NewContent::Empty);
+    assert_eq!(driver.act(1, append), Err(ErrorCode::CopyGone));
+}
+
 #[test]
 fn append_keeps_no_plaintext_in_encrypted_directory() {
     let mut rows = MemoryRows::new();

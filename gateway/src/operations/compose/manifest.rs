@@ -145,7 +145,7 @@ impl ManifestBuilder {
         self.writer.manifest
     }
 
-    /// Adds the end of a file from `start` on: the `merged` chunks of `source`, and then `added`. Returns the last
+    /// Adds the end of a file from `start` on: the `merged` chunks of `source`, and then `added`. Returns the only
     /// chunk instead of storing it, if it is new and not full. The caller publishes the file, and calls `finish`.
     pub(super) async fn add_tail(
         &mut self,
@@ -160,6 +160,11 @@ impl ManifestBuilder {
             self.copy(source, ChunkSlice { located, start: 0, end }).await?;
         }
         self.add_segments(std::slice::from_ref(added)).await?;
+        // A commit that brings a chunk creates a missing manifest, so it would not notice that an abort has removed
+        // the chunks before it.
+        if self.first_chunk.is_some() {
+            self.end_chunk().await?;
+        }
         self.wait_for_store().await?;
         match self.buffer.take() {
             Some(buffer) => into_chunk(buffer).await.map(Some),
