@@ -97,6 +97,24 @@ def test_a_loan_leaves_the_free_quota_to_others_and_ends_with_the_old_file(tenan
     upload.complete(part)
 
 
+def test_a_second_upload_to_a_path_is_refused_at_its_start(tenant, bucket):
+    """`hay put` then aborts the earlier one."""
+    fill(tenant, bucket, "directory", SMALL)
+    request = {"path": f"{bucket}/d/f", "total_size": SMALL // 2}
+    earlier = start_upload(tenant, request["path"], [(0, bytes(SMALL // 2))])
+    tenant.native("POST", "upload/init", json=request, expect=413)
+    tenant.native("DELETE", f"upload/{earlier}")
+    tenant.native("POST", "upload/init", json=request, expect=201)
+
+
+@pytest.mark.parametrize("scope", ["tenant", "directory"])
+def test_hay_put_replaces_a_file_that_fills_the_quota(tenant, bucket, scope, tmp_path):
+    new = os.urandom(len(fill(tenant, bucket, scope, 4 * LARGE)))
+    (tmp_path / "f").write_bytes(new)
+    hay(tenant, "put", str(tmp_path / "f"), f"/{bucket}/d/f")
+    assert tenant.get(bucket, "d/f") == new
+
+
 @pytest.mark.parametrize(
     ("scope", "keeper"), [("tenant", "trash"), ("tenant", "versions"), ("bucket", "versions")]
 )

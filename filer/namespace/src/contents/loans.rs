@@ -25,6 +25,8 @@ use crate::schema::values::{ManifestRow, ManifestState, Row, SERVICE_SINCE};
 pub(crate) struct Borrower<'p> {
     pub path: &'p str,
     pub bytes: u64,
+    /// Whether the upload is only starting, so that its bytes do not add to those of another at its path.
+    pub is_new: bool,
 }
 
 /// The quota from which uploads borrow.
@@ -124,9 +126,11 @@ pub(crate) fn cover(
         for row in path_loans {
             largest_bytes = largest_bytes.max(counted_bytes(rows, tenant, lender, row)?);
         }
-        let incoming_bytes =
-            borrower.filter(|borrower| borrower.path == path).map_or(0, |borrower| borrower.bytes);
-        let wanted_bytes = largest_bytes.saturating_add(incoming_bytes);
+        let wanted_bytes = match borrower.filter(|borrower| borrower.path == path) {
+            Some(Borrower { bytes, is_new: true, .. }) => largest_bytes.max(bytes),
+            Some(Borrower { bytes, .. }) => largest_bytes.saturating_add(bytes),
+            None => largest_bytes,
+        };
         borrowed_bytes = borrowed_bytes.saturating_add(wanted_bytes.min(freed_bytes(rows, tenant, path)?));
         if borrowed_bytes >= excess_bytes {
             return Ok(true);

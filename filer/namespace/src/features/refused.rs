@@ -138,7 +138,11 @@ pub fn check_incoming(
         None => 0,
     };
     let usage_after = with_upload(usage_before, replaced_bytes, incoming.bytes);
-    let borrower = path.filter(|_| incoming.may_borrow).map(|path| Borrower { path, bytes: incoming.bytes });
+    let borrower = path.filter(|_| incoming.may_borrow).map(|path| Borrower {
+        path,
+        bytes: incoming.bytes,
+        is_new: false,
+    });
     requester.redact(check_hard_limits(rows, tenant, &usage_before, &usage_after, borrower))?;
     check_refused_limit(rows, &requester, usage_after)
 }

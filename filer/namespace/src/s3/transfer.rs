@@ -59,7 +59,7 @@ impl Transfer {
 
     /// A part of this size may borrow quota, unlike a whole object.
     fn borrower(&self, bytes: u64) -> Option<Borrower<'_>> {
-        self.upload.is_some().then_some(Borrower { path: &self.path, bytes })
+        self.upload.is_some().then_some(Borrower { path: &self.path, bytes, is_new: false })
     }
 
     /// The early check of `size` bytes. A part may replace the one with its number.

@@ -17,7 +17,7 @@ fn may_borrow(path: &str, digest: Option<&[u8; 32]>) -> bool {
 
 /// What a new upload declares that it will send.
 pub(super) fn declared<'r>(context: &Context<'_, '_>, request: &'r BeginUpload) -> Option<Borrower<'r>> {
-    let borrower = Borrower { path: &request.file.path, bytes: request.size? };
+    let borrower = Borrower { path: &request.file.path, bytes: request.size?, is_new: true };
     (context.version >= SERVICE_SINCE && may_borrow(borrower.path, request.digest.as_ref()))
         .then_some(borrower)
 }
