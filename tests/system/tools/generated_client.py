@@ -98,7 +98,7 @@ def check_every_get():
     for operation in (methods["get"] for methods in paths.values() if "get" in methods):
         name = re.sub("([A-Z])", r"_\1", operation["operationId"]).lower()
         arguments = {p["name"]: samples.get(p["name"]) for p in operation["parameters"] if p["required"]}
-        if name in ("list_directory", "list_lost_files", "get_directory_quota"):
+        if name in ("list_directory", "list_lost_files", "get_directory_quota", "get_directory_tiers"):
             arguments["path"] = "docs/"
         if name == "list_former_grants":
             arguments["path"] = trash_address()
