@@ -153,6 +153,41 @@ def test_size_limit_applies_to_each_file(tenant):
     assert visitor.send("OPTIONS", "/api/tus", 204).headers["tus-max-size"] == str(PIECE)
 
 
+def test_bytes_over_the_limit_are_not_stored(server, tenant):
+    visitor, data = Visitor(tenant, "/in/", "create", max_size=PIECE - 1), os.urandom(PIECE)
+    checksum = {"Upload-Checksum": "sha256 " + base64.b64encode(hashlib.sha256(data).digest()).decode()}
+    upload, url, before = visitor.begin("/in/a"), visitor.tus_begin("/in/b", None), appended_bytes(server)
+    for body in data, iter([data]):
+        visitor.file("PUT", "in/c", 413, data=body)
+    visitor.native("PUT", f"upload/{upload}/chunk/0", 413, data=data)
+    for headers in {}, checksum:
+        visitor.tus_append(url, 0, data, 413, headers)
+    assert appended_bytes(server) == before
+
+
+def test_create_borrows_no_quota_from_the_winner_of_a_race(tenant):
+    visitor = Visitor(tenant, "/in/", "create")
+    loser = visitor.begin("/in/a", total_size=600)
+    visitor.file("PUT", "in/a", 201, data=bytes(600))
+    tenant.admin("PUT", f"tenants/{tenant.name}/quota", json={"hard_bytes": 600})
+    visitor.native("PUT", f"upload/{loser}/chunk/0", 413, data=os.urandom(600))
+
+    writer = Visitor(tenant, "/in/", "write")
+    writer.tus_append(writer.tus_begin("/in/a", 600), 0, os.urandom(600))
+
+
+def test_visitor_leaves_loans_to_the_tenant(tenant):
+    loans_max = 64
+    tenant.file("PUT", "in/a", data=b"x")
+    tenant.file("PUT", "own", data=bytes(600))
+    tenant.admin("PUT", f"tenants/{tenant.name}/quota", json={"hard_bytes": 601 + loans_max})
+    visitor = Visitor(tenant, "/in/", "write")
+    for _ in range(loans_max):
+        visitor.native("PUT", f"upload/{visitor.begin('/in/a', total_size=1)}/chunk/0", 204, data=b"y")
+    upload = tenant.native("POST", "upload/init", json={"path": "/own", "total_size": 600}).json()
+    tenant.native("PUT", f"upload/{upload['upload_id']}/chunk/0", data=os.urandom(600), expect=204)
+
+
 def test_upload_is_reached_only_by_tokens_like_its_own(tenant):
     ann = Visitor(tenant, "/in/ann/", "write")
     upload = ann.begin("/in/ann/a")

@@ -186,6 +186,11 @@ impl Authenticated {
         self.narrowing.map_or(FILE_BYTES_MAX, |narrowing| narrowing.scope.file_bytes_max)
     }
 
+    /// Refuses a file's `bytes` before they are stored, if they exceed a narrow token's limit. The filer checks again.
+    pub(crate) fn check_file_size(&self, bytes: u64) -> Result<(), Failure> {
+        self.narrowing.map_or(Ok(()), |narrowing| narrowing.scope.check_size(bytes))
+    }
+
     pub(crate) fn public_link(&self) -> Option<u64> {
         self.public_link
     }

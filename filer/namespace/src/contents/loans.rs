@@ -57,9 +57,11 @@ pub(crate) fn take(
     }
     let key = loan(tenant, id_in(upload)?);
     let old_row = context.read::<LoanRow>(&key)?;
+    // A visitor with a narrow token must not take all loans from the tenant's own uploads.
+    let loans_max = if context.scope.is_some() { LOANS_MAX / 2 } else { LOANS_MAX };
     if old_row.is_none()
         && (freed_bytes(context.batch, tenant, path)? == 0
-            || collect_keys(context.batch, &loans(tenant), Order::Forward, LOANS_MAX)?.len() == LOANS_MAX)
+            || collect_keys(context.batch, &loans(tenant), Order::Forward, loans_max)?.len() == loans_max)
     {
         return Ok(());
     }

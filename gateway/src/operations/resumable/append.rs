@@ -161,6 +161,7 @@ impl ChunkWriter<'_> {
         mut buffered: BufferedChunk,
     ) -> Result<Box<WrittenChunk>, Failure> {
         let end = position.offset + buffered.data.len() as u64;
+        self.handle.caller.check_file_size(end)?;
         self.app.meters.received_bytes.increment(end - position.end);
         let is_fragment = !buffered.at_boundary && self.upload.size != Some(end);
         let fragment = is_fragment.then(|| buffered.data.clone());
@@ -215,6 +216,8 @@ pub(crate) async fn append_atomically(
         );
         return Err(Failure::new(ErrorCode::TooLarge, message));
     }
+    let end = received_bytes + declared_length.unwrap_or_default();
+    handle.caller.check_file_size(end)?;
     if offset < received_bytes {
         chunker.prepend(last_chunk(app, &handle.caller, upload).await?);
     }
@@ -226,7 +229,6 @@ pub(crate) async fn append_atomically(
     };
     let target = Target { upload: handle.id, offset, expected_size: Some(received_bytes) };
     let only_chunk = receive(ingest, &mut chunker, target).await?;
-    let end = received_bytes + declared_length.unwrap_or_default();
     md5::advance(app, handle, upload, offset..end, only_chunk);
     Ok(Appended { end, error: None })
 }

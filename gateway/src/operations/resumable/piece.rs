@@ -95,7 +95,7 @@ pub(crate) async fn store(
     let ingest = BodyIngest {
         declared_length: chunker.declared_length(),
         digest: digest.map(Digest::Sha256),
-        size_max,
+        size_max: size_max.min(handle.caller.file_bytes_max().saturating_sub(offset)),
         ..BodyIngest::new(&app.writes, *handle, app.deps.filer.session().await?, path_of(upload))
     };
     receive(ingest, &mut chunker, Target { upload: handle.id, offset, expected_size: None }).await

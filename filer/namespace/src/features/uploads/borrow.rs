@@ -3,22 +3,23 @@
 use hay_common::ids::ManifestId;
 
 use super::{BeginUpload, load_in_progress};
-use crate::command::{AddReferences, Context};
+use crate::command::{AddReferences, Context, PutFile};
 use crate::contents::loans::{self, Borrower};
 use crate::contents::manifest;
 use crate::rows::{OpResult, RowsError};
 use crate::schema::uploads::{UploadKey, UploadRow};
 use crate::schema::values::{Answer, SERVICE_SINCE};
 
-/// A part for a concatenation replaces no file. Nor does the upload of a delta, whose digest of zeros no data has.
-fn may_borrow(path: &str, digest: Option<&[u8; 32]>) -> bool {
-    !path.is_empty() && digest != Some(&[0; 32])
+/// A part for a concatenation replaces no file. Nor does an upload that requires a free name, or that of a delta, whose
+/// digest of zeros no data has.
+fn may_borrow(file: &PutFile, digest: Option<&[u8; 32]>) -> bool {
+    !file.path.is_empty() && !file.condition.if_none_match_any && digest != Some(&[0; 32])
 }
 
 /// What a new upload declares that it will send.
 pub(super) fn declared<'r>(context: &Context<'_, '_>, request: &'r BeginUpload) -> Option<Borrower<'r>> {
     let borrower = Borrower { path: &request.file.path, bytes: request.size?, is_new: true };
-    (context.version >= SERVICE_SINCE && may_borrow(borrower.path, request.digest.as_ref()))
+    (context.version >= SERVICE_SINCE && may_borrow(&request.file, request.digest.as_ref()))
         .then_some(borrower)
 }
 
@@ -29,7 +30,7 @@ pub(super) fn take_loan(
     row: &UploadRow,
     manifest: Option<ManifestId>,
 ) -> Result<(), RowsError> {
-    if !may_borrow(&row.file.path, row.digest.as_ref()) {
+    if !may_borrow(&row.file, row.digest.as_ref()) {
         return Ok(());
     }
     loans::take(context, upload_key.tenant, &upload_key.upload(), &row.file.path, manifest)
