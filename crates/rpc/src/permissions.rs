@@ -10,7 +10,7 @@ use super::{Role, Rpc};
 pub enum Lifetime {
     /// A small call: [`hay_common::limits::RPC_TIMEOUT`].
     Call,
-    /// A bulk stream: [`hay_common::limits::RPC_BULK_TIMEOUT`].
+    /// A bulk stream, or a call that moves as much data: [`hay_common::limits::RPC_BULK_TIMEOUT`].
     Bulk,
     /// A stream that lasts as long as its connection. Its initial response has a small call's deadline.
     LongLived,
@@ -112,7 +112,8 @@ pub fn authorize_request(role: Role, method: Method, request: Description) -> Re
 /// How long a call to `rpc` may take.
 pub fn lifetime(rpc: Rpc) -> Lifetime {
     match rpc {
-        Rpc::VolumeAppend | Rpc::VolumeRead | Rpc::VolumeReplicate => Lifetime::Bulk,
+        // A pin waits for other pins, and one read of a slow bucket can outlast a small call.
+        Rpc::VolumeAppend | Rpc::VolumeRead | Rpc::VolumeReplicate | Rpc::VolumePinNeedles => Lifetime::Bulk,
         // A snapshot transfer has no deadline. Both ends abort it if it stalls.
         Rpc::MasterHeartbeat | Rpc::MasterWatchVolumeMap | Rpc::RaftInstallSnapshot => Lifetime::LongLived,
         Rpc::VolumeAppendBatch
@@ -123,7 +124,6 @@ pub fn lifetime(rpc: Rpc) -> Lifetime {
         | Rpc::VolumeChore
         | Rpc::VolumeDeleteBatch
         | Rpc::VolumeShard
-        | Rpc::VolumePinNeedles
         | Rpc::FilerBegin
         | Rpc::FilerCommitBatch
         | Rpc::FilerResolveBatch
@@ -215,7 +215,9 @@ mod tests {
         // Compare as maps, because `Rpc::ALL` lists imported files before the files that import them.
         let declared: BTreeMap<String, bool> = declared()
             .into_iter()
-            .map(|(service, method, streams)| (format!("{service}{method}"), streams))
+            .map(|(service, method, streams)| {
+                (format!("{service}{method}"), streams || method == "PinNeedles")
+            })
             .collect();
         let listed: BTreeMap<String, bool> =
             Rpc::ALL.iter().map(|rpc| (format!("{rpc:?}"), lifetime(*rpc) != Lifetime::Call)).collect();
