@@ -51,19 +51,20 @@ pub(crate) fn find_link(
     Ok(None)
 }
 
-/// Returns the tree and path to which the link in `path` leads, without checking access.
+/// Returns the tree and path to which the link in `path` leads, without checking access. The result must not reach
+/// the caller.
 pub(crate) fn destination_of(
     rows: &dyn Rows,
     tenant: TenantId,
     path: &str,
 ) -> OpResult<Option<(TenantId, String)>> {
     let link = find_link(&TreeView::new(rows, tenant)?, tenant, EntryPath::stored(path)?)?;
-    Ok(link.map(|(link_path, link_target)| {
-        let relative_path = path.get(link_path.len()..).unwrap_or_default();
-        let is_directory = link_target.path.is_empty() || link_target.path.ends_with('/');
-        let relative_path = if is_directory { relative_path.trim_start_matches('/') } else { "" };
-        (link_target.tenant, format!("{}{relative_path}", link_target.path))
-    }))
+    let Some((link_path, link_target)) = link else { return Ok(None) };
+    let present = renamed_target(rows, &link_target, &rename_budget())?.unwrap_or(link_target.path);
+    let relative_path = path.get(link_path.len()..).unwrap_or_default();
+    let is_directory = present.is_empty() || present.ends_with('/');
+    let relative_path = if is_directory { relative_path.trim_start_matches('/') } else { "" };
+    Ok(Some((link_target.tenant, format!("{present}{relative_path}"))))
 }
 
 /// Checks that a path contains no link.

@@ -4,6 +4,7 @@ use super::*;
 use crate::limits::LINK_RENAME_LOOKUPS_MAX;
 use crate::rows::{Order, collect_keys};
 use crate::schema::former_paths;
+use crate::tree::follow::destination_of;
 
 const DANGLING: Result<String, ErrorCode> = Err(ErrorCode::LinkDangling);
 
@@ -85,6 +86,8 @@ fn caller_without_access_neither_learns_the_new_name_nor_recreates_the_old_one()
     assert_eq!(driver.resolved_size(2, 2, "in/f"), Err(ErrorCode::LinkDangling));
     assert_eq!(destination(&driver), DANGLING);
     assert_eq!(listed_target(&driver), "t1:a/b/");
+    let denied = view(driver.engine, |rows| with_error_code(destination_of(rows, tenant_id(2), "in/f")));
+    assert_eq!(denied, Ok(Some((tenant_id(1), "private/b/f".to_owned()))), "for the owner's audit log");
     assert_eq!(driver.act(2, accept("private/b")), Err(ErrorCode::PreconditionFailed));
 
     driver.act(1, grant("private/b", 2, EDITOR)).unwrap();
