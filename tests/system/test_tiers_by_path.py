@@ -2,8 +2,10 @@
 
 import json
 import os
+import tomllib
 
 import pytest
+import requests
 
 from bucket_mock import Bucket
 from test_lifecycle import wait_for
@@ -98,3 +100,43 @@ def test_promoted_directory_is_read_without_the_bucket(store):
         assert cold_volumes() == volumes
         store.online("tier promote /reports --for 32d", "31d")
         store.online("tier promote /missing --for 1h", "/missing")
+
+
+def move_all(store, tier):
+    for volume in report(store, "tier show /")["volumes"]:
+        store.online(f"volume move {volume} --to {tier} --wait")
+
+
+def test_chunks_of_a_large_file_are_pinned_in_pages_and_erased_with_it(store):
+    def get(after):
+        token = tomllib.loads((store.directory / "data/credentials.toml").read_text())["token"]
+        url, query = f"http://{store.address}/api/nfs/tiers/directory", {"path": "/film", "after": after}
+        return requests.get(url, query, headers={"Authorization": f"Bearer {token}"}, timeout=60).json()
+
+    def cached(data):
+        segments = [path.read_bytes() for path in store.directory.glob("data/**/promoted/*")]
+        samples = [data[offset : offset + 64] for offset in range(0, len(data), 8 * MIB)]
+        return [any(sample in segment for segment in segments) for sample in samples]
+
+    with Bucket() as bucket:
+        store.use(bucket.url, cold="s3://b/cold")
+        store.start(f"{FLAGS.replace('percent 5', 'percent 25')} --gc-grace 0s")
+        files = upload(store, "film", {"a": 17 * MIB, "b": MIB})
+        move_all(store, "cold")
+        promoted = report(store, "tier promote /film --for 1d")
+        assert (promoted["files"], promoted["promoted_bytes"]) == (2, 18 * MIB)
+        for after, count, size in (f"{8 * MIB}:a", 2, 10 * MIB), (":a", 1, MIB):
+            page = get(after)
+            assert (page["files"], page["bytes"]["hot"], page["next"]) == (count, size, None)
+        assert cached(files["a"]) == [True] * 3
+        store.online("rm /film/a")
+        wait_for(lambda: cached(files["a"]), [False] * 3)
+        assert cached(files["b"]) == [True]
+
+
+def test_chunks_that_never_fit_leave_the_space_to_others(store):
+    store.start(f"{FLAGS} --warm-dir warm")
+    upload(store, "film", {"a": 16 * MIB, "b": 2 * MIB})
+    move_all(store, "warm")
+    promoted = report(store, "tier promote /film --for 1d", "no_space_bytes")
+    assert (promoted["promoted_bytes"], promoted["no_space_bytes"]) == (2 * MIB, 16 * MIB)

@@ -119,12 +119,14 @@ impl Pinning {
                 Some(copy) => Some(copy),
                 None => self.tiers.read_whole(wanted.id).await,
             };
-            if let Some(needle) = needle {
-                batch_bytes += needle.data.len();
-                pinnable_bytes = pinnable_bytes.saturating_sub(record_len(needle.length));
-                batch.push((wanted, needle));
-            } else {
-                self.record(wanted, PinOutcome::Unreadable);
+            match needle {
+                Some(needle) if self.cache.accepts_length(needle.length) => {
+                    batch_bytes += needle.data.len();
+                    pinnable_bytes = pinnable_bytes.saturating_sub(record_len(needle.length));
+                    batch.push((wanted, needle));
+                }
+                Some(_) => self.record(wanted, PinOutcome::NoSpace),
+                None => self.record(wanted, PinOutcome::Unreadable),
             }
             if self.is_out_of_time() {
                 break;
