@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use hay_api::BatchWriteRecord;
 use hay_common::clock::SharedClock;
+use hay_common::error::ErrorCode;
 use hay_common::ids::ContentHash;
 use hay_common::limits::CHUNK_BYTES_MAX;
 use hay_http_client::config::is_local;
@@ -188,7 +189,14 @@ pub async fn upload_file(
         if to.appends {
             return Err(error);
         }
-        let chunk_bytes = smaller::after_request(client, error, size).await?;
+        // Unlike a large single request, an upload can borrow the quota of the file that it replaces.
+        let may_borrow = size > CHUNK_BYTES_MAX as u64
+            && matches!(&error, UploadError::Api(cause) if cause.code() == Some(ErrorCode::QuotaExceeded));
+        let chunk_bytes = if may_borrow {
+            smaller::first_chunk_bytes(client, size)
+        } else {
+            smaller::after_request(client, error, size).await?
+        };
         let path = local.to_owned();
         let open_file = blocking(move || source::open_file(&path, follow)).await??;
         return send_chunked(client, to, open_file, chunk_bytes, progress).await;
@@ -313,7 +321,6 @@ mod tests {
     use super::*;
     use crate::file::upload::uploader::source::IN_MEMORY_BYTES_MAX;
     use hay_common::clock::{Clock, ManualClock};
-    use hay_common::error::ErrorCode;
     use hay_common::hashing::content_hash;
     use hay_http_client::config::Target;
     use hay_http_client::mock::{RecordedRequest, Step, response, start_mock};
