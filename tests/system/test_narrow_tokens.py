@@ -7,6 +7,7 @@ import os
 import re
 import subprocess
 import time
+from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime
 from urllib.parse import quote
 
@@ -129,6 +130,24 @@ def test_create_never_replaces_or_tests_a_file(tenant):
     visitor.tus_append(late, 0, b"new", 412)
     assert tenant.file("GET", "in/old").content == tenant.file("GET", "in/late").content == b"old"
     Visitor(tenant, "/in/", "write").file("PUT", "in/old", 200, data=b"new", headers={"If-Match": etag})
+
+
+@pytest.mark.parametrize("size", [100, MIB])
+def test_one_create_wins_a_race(tenant, size):
+    visitor, bodies = Visitor(tenant, "/in/", "create"), [os.urandom(size) for _ in range(6)]
+    uploads = {data: visitor.begin("/in/a", chunk_size=MIB) for data in bodies[::2]}
+    for data, upload in uploads.items():
+        visitor.native("PUT", f"upload/{upload}/chunk/0", 204, data=data)
+
+    def create(data):
+        if data in uploads:
+            return visitor.native("POST", f"upload/{uploads[data]}/complete", None).status_code
+        return visitor.file("PUT", "in/a", None, data=data).status_code
+
+    with ThreadPoolExecutor(len(bodies)) as pool:
+        statuses = list(pool.map(create, bodies))
+    assert sorted(statuses) == [201] + [412] * 5
+    assert tenant.file("GET", "in/a").content == bodies[statuses.index(201)]
 
 
 def test_size_limit_applies_to_each_file(tenant):
