@@ -29,7 +29,8 @@ impl MasterCore {
         let waited = tokio::time::timeout(LEASE_GRANT_WAIT, async {
             let mut has_recorded_avoided = false;
             loop {
-                if !self.is_leader() {
+                // The end of the leadership can be published after the shutdown has returned.
+                if *self.closing.borrow() || !self.is_leader() {
                     return Err(LeaseError::NotLeader);
                 }
                 events.mark_unchanged();
