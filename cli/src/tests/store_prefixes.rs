@@ -27,6 +27,7 @@ const OTHER_ARGUMENTS: &[(&str, &str)] = &[
     ("permission check", "to"),
     ("permission grant", "to"),
     ("permission revoke", "to"),
+    ("tenant assign", "provisioner"),
     ("tenant rename", "to"),
     ("usage export", "from"),
     ("usage export", "to"),

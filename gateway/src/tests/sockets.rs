@@ -248,7 +248,7 @@ async fn unauthenticated_caller_gets_no_validation_errors() {
 #[tokio::test]
 async fn refused_caller_is_answered_before_its_json_body_ends() {
     let server = server(GatewayConfig::default()).await;
-    for (route, token, expected) in [("rename", "unknown", b"401"), ("tenants", "t", b"403")] {
+    for (route, token, expected) in [("rename", "unknown", b"401"), ("provisioners", "t", b"403")] {
         let head = format!("POST /api/nfs/{route} HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer {token}");
         let mut stream = server.open(format!("{head}\r\nContent-Length: 10\r\n\r\n{{").as_bytes()).await;
         let mut status = [0; 12];

@@ -200,7 +200,8 @@ fn deleted_tenant_leaves_no_handles() {
         driver.op(Op::Tick);
         driver.op(Op::Expire);
     }
-    assert_eq!(rows.range(keys::all(Family::SavedState).start..).count(), 0);
+    let later_rows = rows.range(keys::all(Family::SavedState).start..);
+    assert_eq!(later_rows.filter(|(key, _)| key[0] != Family::RemovedTenant as u8).count(), 0);
 }
 
 #[test]

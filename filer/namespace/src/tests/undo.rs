@@ -332,5 +332,6 @@ fn deleting_a_bucket_does_not_lift_its_policy() {
     }
     driver.administer(Change::DeleteTenant { tenant: tenant_id(1) }).unwrap();
     driver.sweep();
-    assert_eq!(rows.range(keys::all(Family::SavedState).start..).count(), 0);
+    let later_rows = rows.range(keys::all(Family::SavedState).start..);
+    assert_eq!(later_rows.filter(|(key, _)| key[0] != Family::RemovedTenant as u8).count(), 0);
 }

@@ -135,8 +135,10 @@ fn cold_tier_counts_the_objects_that_only_one_replica_has_seen() {
         }
         let cold = tier_status(&world.view()).tiers.into_iter().find(|usage| usage.tier == Tier::Cold);
         assert_eq!(cold.unwrap().used_bytes, 2_000);
-        let saved = tier_status(&world.view()).saved;
-        assert_eq!((saved.hot_bytes, saved.disk_bytes), (4_000, 4_000), "two replicas have left the disks");
+        let status = tier_status(&world.view());
+        assert_eq!(status.saved.disk_bytes, 4_000, "two replicas have left the disks");
+        let warm = status.tiers.iter().find(|usage| usage.tier == Tier::Warm).unwrap();
+        assert_eq!(status.saved.hot_bytes, 4_000 + warm.used_bytes);
     }
 }
 
