@@ -6,12 +6,12 @@ import { Card, Page } from '../../components/layout.js';
 import { Empty } from '../../components/states.js';
 import { pagedTable } from '../../components/table.js';
 import { pathOf } from '../../lib/paths.js';
-import { html, useLayoutEffect, useMemo, useState, useStore } from '../../lib/preact.js';
+import { html, useLayoutEffect, useMemo, useStore } from '../../lib/preact.js';
 import { useQuery, useSettled } from '../../lib/query.js';
-import { linkTo } from '../../lib/router.js';
+import { linkTo, useParameters } from '../../lib/router.js';
 import { bucketBytes, bucketSummary, useBuckets } from '../bucket/summary.js';
 import { ShareDialog } from '../share-dialog.js';
-import { READ_ONLY, loadAccess, useMatchAccess } from './access.js';
+import { READ_ONLY, loadAccess, useCopyFolder, useMatchAccess } from './access.js';
 import { Breadcrumbs, titleOf } from './breadcrumbs.js';
 import { entryColumns } from './columns.js';
 import { DropZone } from './drop-zone.js';
@@ -32,12 +32,14 @@ const withBucket = (entry, bucket) => (bucket ? { ...entry, bucket, size: bucket
 
 /** @type {(props: { path: string }) => View} */
 export const Folder = ({ path }) => {
-  const [filter, setFilter] = useState('');
+  const [{ search: filter }, setParameters] = useParameters({ search: '' });
+  /** @type {(text: string) => void} */
+  const setFilter = (text) => setParameters({ search: text });
   const [name, order] = [useSettled(filter.trim()), useStore(chosenOrder)];
   const { listing, reachable, isClosed } = useContents(path);
   const roots = isClosed ? reachable.items.map((item) => item.path) : [path];
   const search = useSearch(path, roots, name);
-  const { data, error, isComplete } = name ? search : listing;
+  const { data, error, isComplete, covers } = name ? search : listing;
   const isTreeRoot = /^\/(tenant:[^/]+\/)?$/.test(path);
   const buckets = useBuckets(path, isTreeRoot && !isClosed);
   const shown = useMemo(() => {
@@ -53,7 +55,8 @@ export const Folder = ({ path }) => {
   );
   const access = known ?? READ_ONLY;
   const { canWrite, target } = access;
-  const selection = useSelection({ search: name, page: pages.data ?? [], loaded: data, part: listing.number });
+  const copyFolder = useCopyFolder(path, isClosed ? READ_ONLY : known);
+  const selection = useSelection({ search: name, page: pages.data ?? [], loaded: data, part: listing.number, covers });
   /** @type {(match: import('./search.js').Match) => boolean} */
   const isElsewhere = ({ root = path }) => root !== path;
   const traits = useTraits(
@@ -88,7 +91,7 @@ export const Folder = ({ path }) => {
     : html`<${Empty} icon="folder-open" title="This folder is empty"
         >${canWrite && 'Drop files here, or choose Upload.'}<//
       >`;
-  const context = { folder: path, shown, isSearch: Boolean(name), accessOf };
+  const context = { folder: path, shown, isSearch: Boolean(name), accessOf, copyFolder };
   const plain = entryColumns(context);
   const columns = [selection.column, ...(isComplete ? plain.map((each) => sortable(each, order)) : plain)];
   const unavailable = html`<${Unavailable} path=${path} error=${listing.error} />`;
