@@ -6,6 +6,7 @@ import { usePages } from '../../lib/query.js';
 import { managesTenant, me } from '../../lib/session.js';
 import { isHidden } from './entries.js';
 import { useReachable } from './reachable.js';
+import { isListedAfter } from './sorting.js';
 
 const PAGE_ENTRIES = 100;
 const SORTED_ENTRIES_MAX = 5000;
@@ -16,7 +17,8 @@ const SORTED_ENTRIES_MAX = 5000;
  * Loads a whole folder if it is small enough to sort, and otherwise one page at a time.
  * @param {string} path
  * @param {boolean} isWanted
- * @returns {Pages & { isComplete: boolean }}
+ * @returns {Pages & { isComplete: boolean, covers: (entry: Api.Entry) => boolean }} `covers` is false for an entry
+ *   that belongs on a later page.
  */
 function useListing(path, isWanted) {
   const pages = usePages(
@@ -30,7 +32,11 @@ function useListing(path, isWanted) {
     },
     [path, isWanted],
   );
-  return { ...pages, isComplete: Boolean(pages.data) && !pages.previous && !pages.next };
+  return {
+    ...pages,
+    isComplete: Boolean(pages.data) && !pages.previous && !pages.next,
+    covers: (entry) => !pages.next || !isListedAfter(entry.path, pages.data?.at(-1)?.path ?? ''),
+  };
 }
 
 /**

@@ -3,10 +3,11 @@
 import { Button, Icon } from '../../components/basics.js';
 import { call } from '../../lib/api.js';
 import { plural } from '../../lib/format.js';
-import { nameOf } from '../../lib/paths.js';
+import { nameOf, pathOf } from '../../lib/paths.js';
 import { html, useMemo, useState } from '../../lib/preact.js';
 import { useQuery } from '../../lib/query.js';
 import { canBeInName, isHidden, stat } from './entries.js';
+import { isListedAfter } from './sorting.js';
 
 /** A round ends after this many requests or matches. The user then has to ask for the next. */
 const ROUND_REQUESTS = 25;
@@ -20,6 +21,7 @@ const ROUND_MATCHES = 1000;
  * @property {Api.Entry[]} [data] The matches so far.
  * @property {unknown} [error]
  * @property {boolean} isComplete
+ * @property {(entry: Api.Entry) => boolean} covers Whether the search has passed the entry's position.
  * @property {() => void} [searchFurther] Set if the search has paused.
  */
 
@@ -51,6 +53,9 @@ async function take({ path, after, isMatch }, name, signal) {
     throw error;
   }
 }
+
+/** @type {(step: Step, path: string) => boolean} */
+const willReach = (step, path) => path.startsWith(step.path) && isListedAfter(path, step.path + (step.after ?? ''));
 
 /** @type {(folder: string, roots: string[], name: string) => Step[]} */
 function firstSteps(folder, roots, name) {
@@ -99,6 +104,7 @@ export function useSearch(folder, roots, name) {
     data: data?.entries ?? (found.job === job && !error ? found.entries : undefined),
     error,
     isComplete: data?.steps.length === 0,
+    covers: (entry) => data !== undefined && !data.steps.some((step) => willReach(step, pathOf(entry))),
     searchFurther: data?.steps.length ? searchFurther : undefined,
   };
 }

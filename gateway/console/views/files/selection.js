@@ -38,9 +38,10 @@ const keyOf = ({ id, path }) => `${id}/${path}`;
  * @param {Api.Entry[]} list.page The visible entries.
  * @param {Api.Entry[]} [list.loaded] The whole list, or one part of a list that is too long to load.
  * @param {number} list.part The number of that part.
+ * @param {(entry: Api.Entry) => boolean} [list.covers] Whether `loaded` would contain the entry if it still existed.
  * @returns {Selection}
  */
-export function useSelection({ search, page, loaded, part }) {
+export function useSelection({ search, page, loaded, part, covers = () => true }) {
   const [selected, setSelected] = useState(() => /** @type {Map<string, Match>} */ (new Map()));
   /** @type {Selection['deselect']} */
   const deselect = (entries) => {
@@ -56,11 +57,11 @@ export function useSelection({ search, page, loaded, part }) {
   };
   useLayoutEffect(() => setSelected(new Map()), [search]);
   const previous = useMemo(() => ({ entries: /** @type {Api.Entry[]} */ ([]) }), [search, part]);
-  // An entry that disappears when the list is reloaded leaves the selection.
+  // An entry that disappears when the list is reloaded leaves the selection, unless new ones have pushed it out.
   useLayoutEffect(() => {
     if (!loaded) return;
     const present = new Set(loaded.map(keyOf));
-    const missing = previous.entries.filter((entry) => !present.has(keyOf(entry)));
+    const missing = previous.entries.filter((entry) => !present.has(keyOf(entry)) && covers(entry));
     previous.entries = loaded;
     if (missing.length > 0) deselect(missing);
   }, [loaded]);

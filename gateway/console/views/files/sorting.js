@@ -32,6 +32,16 @@ const COLLATOR = new Intl.Collator(undefined, { numeric: true });
  */
 export const compareNames = (a, b) => COLLATOR.compare(a.replaceAll('.', '\t'), b.replaceAll('.', '\t'));
 
+/**
+ * Whether the server lists `path` after `other`. It compares UTF-8 bytes, and JavaScript compares UTF-16 units.
+ * @type {(path: string, other: string) => boolean}
+ */
+export function isListedAfter(path, other) {
+  /** @type {(text: string) => string} */
+  const bytesOf = (text) => String.fromCharCode(...new TextEncoder().encode(text));
+  return bytesOf(path) > bytesOf(other);
+}
+
 /** @type {Record<string, (a: Api.Entry, b: Api.Entry) => number>} */
 const COMPARE = {
   Name: (a, b) => compareNames(a.name, b.name),
