@@ -5,11 +5,12 @@ import { Dialog, openDialog } from '../../components/dialog.js';
 import { toast } from '../../components/toasts.js';
 import { formatCount, plural } from '../../lib/format.js';
 import { parentOf, pathOf } from '../../lib/paths.js';
-import { html, useEffect, useState } from '../../lib/preact.js';
+import { html, useLayoutEffect, useState } from '../../lib/preact.js';
 import { FailureList, Failures, forEachEntry } from './batch.js';
 import { iconOf, isFolder } from './entries.js';
 
 const NAMES_SHOWN_MAX = 5;
+const STOPPED = 'Closing the dialog stopped the rest.';
 
 /**
  * @typedef {object} Batch
@@ -33,7 +34,8 @@ function describe(entries, elsewhere) {
  * @property {string} verb Such as "Move".
  * @property {string} done Such as "Moved".
  * @property {(entry: Api.Entry, fields: Record<string, string>) => Promise<void>} apply
- * @property {(fields: Record<string, string>) => void} [check] Throws if the action cannot begin.
+ * @property {(fields: Record<string, string>) => Promise<Record<string, string>>} [prepare] Returns the fields for
+ *   `apply`, or throws if the action cannot begin.
  * @property {number} [requestsMax]
  * @property {boolean} [danger]
  */
@@ -42,7 +44,7 @@ function describe(entries, elsewhere) {
 export const BatchDialog = ({ entries, elsewhere = 0, onDone, action, children }) => {
   const [controller] = useState(() => new AbortController());
   // Closing the dialog spares the entries whose request has not begun.
-  useEffect(() => () => controller.abort(), []);
+  useLayoutEffect(() => () => controller.abort(), []);
   // These are not repeated when the user submits again after a lost connection.
   const [succeeded] = useState(() => /** @type {Set<Api.Entry>} */ (new Set()));
   const [progress, setProgress] = useState(0);
@@ -53,8 +55,8 @@ export const BatchDialog = ({ entries, elsewhere = 0, onDone, action, children }
   const labelOf = (entry) => (isOneFolder ? entry.name : pathOf(entry));
 
   /** @type {(fields: Record<string, string>) => Promise<void>} */
-  const submit = async (fields) => {
-    action.check?.(fields);
+  const submit = async (entered) => {
+    const fields = (await action.prepare?.(entered)) ?? entered;
     const failures = new Failures();
     /** @type {(entry: Api.Entry) => Promise<void>} */
     const apply = async (entry) => {
@@ -67,12 +69,18 @@ export const BatchDialog = ({ entries, elsewhere = 0, onDone, action, children }
     const remaining = entries.filter((entry) => !succeeded.has(entry));
     try {
       await forEachEntry(remaining, apply, onFailure, controller.signal, action.requestsMax);
+    } catch (error) {
+      // What was done before the dialog closed is still reported.
+      if (!controller.signal.aborted) throw error;
     } finally {
       onDone?.([...succeeded]);
     }
-    if (failures.count === 0) return toast(`${action.done} ${items}.`);
+    if (succeeded.size === entries.length) return toast(`${action.done} ${items}.`);
+    const outcome = `${action.done} ${formatCount(succeeded.size)} of ${items}`;
+    if (failures.count === 0) return toast(`${outcome}. ${STOPPED}`, 'bad');
     openDialog(
-      html`<${Dialog} title="${action.done} ${formatCount(succeeded.size)} of ${items}">
+      html`<${Dialog} title=${outcome}>
+        ${succeeded.size + failures.count < entries.length && html`<p>${STOPPED}</p>`}
         <${FailureList} title="${plural(failures.count, 'item')} failed" failures=${failures} />
       <//>`,
     );
