@@ -5,7 +5,7 @@ import { Dialog, openDialog } from '../components/dialog.js';
 import { toast } from '../components/toasts.js';
 import { formatBytes, formatCount, plural, visible } from '../lib/format.js';
 import { nameOf, parentOf } from '../lib/paths.js';
-import { html, useRef, useState, useStore } from '../lib/preact.js';
+import { html, useLayoutEffect, useRef, useState, useStore } from '../lib/preact.js';
 import { refresh } from '../lib/query.js';
 import { session } from '../lib/session.js';
 import { batched, control, queue, settings, uploads } from '../lib/upload-queue.js';
@@ -114,10 +114,22 @@ const CancelDialog = () => {
   `;
 };
 
+/**
+ * Gives the style sheets the panel's height, so that a view can keep clear of it.
+ * @type {(panel: HTMLElement) => () => void}
+ */
+function publishHeight(panel) {
+  const { style } = document.documentElement;
+  const observer = new ResizeObserver(() => style.setProperty('--upload-panel-height', `${panel.offsetHeight}px`));
+  observer.observe(panel);
+  return () => observer.disconnect();
+}
+
 /** @type {(props: { all: Upload[] }) => View} */
 const Panel = ({ all }) => {
   const [isOpen, setOpen] = useState(true);
   const element = useRef(/** @type {HTMLElement | null} */ (null));
+  useLayoutEffect(() => (element.current ? publishHeight(element.current) : undefined), []);
   /** @type {(...states: UploadState[]) => Upload[]} */
   const having = (...states) => all.filter(({ state }) => states.includes(state));
   const [active, paused, conflicts] = [having('waiting', 'running'), having('paused'), having('conflict')];
