@@ -2,6 +2,7 @@
 // File names are always inserted as text, never as HTML.
 
 import { call, messageOf, send, signOut as revokeSignIn } from './console/lib/api.js';
+import { enteredFolder, enteredName } from './console/lib/entered.js';
 import { formatBytes, formatDuration, plural } from './console/lib/format.js';
 import { nameOf, parentOf } from './console/lib/paths.js';
 import { endSession, session, signOutReason, startSession } from './console/lib/session.js';
@@ -21,6 +22,8 @@ const rows = new Map();
 let identity = {};
 /** The token and path from a link, awaiting the user's confirmation. */
 let pendingLink;
+/** The destination as it was last set, whose names are not trimmed again. */
+let knownFolder = '';
 
 Object.assign(settings, {
   concurrency: 4,
@@ -196,13 +199,25 @@ setInterval(draw, DRAW_MS);
 
 /* Adding files. */
 
+function setFolder(path) {
+  knownFolder = path;
+  $('folder').value = path;
+  save('sessionStorage', 'folder', path);
+  $('destination-owner').textContent = describeOwner(path, identity);
+}
+
+async function destination() {
+  const { value } = $('folder');
+  const folder = value.trim() ? await enteredFolder(value, knownFolder) : '/';
+  // The browser would resolve these segments in the URL, and the request could reach another endpoint.
+  if (/\/\.\.?\//.test(folder)) throw new Error('A folder name cannot be “.” or “..”.');
+  return folder;
+}
+
 /** Calls `upload` with the selected destination folder and `source`. */
 function add(upload, source) {
-  const names = $('folder').value.split('/').filter(Boolean);
-  // The browser would resolve these segments in the URL, and the request could reach another endpoint.
-  const hasDots = names.some((name) => name === '.' || name === '..');
-  $('add-problem').textContent = hasDots ? 'A folder name cannot be “.” or “..”.' : '';
-  if (!hasDots) upload(['', ...names, ''].join('/'), source);
+  $('add-problem').textContent = '';
+  upload(destination(), source);
 }
 
 for (const [button, input] of [['choose-files', 'files'], ['choose-folder', 'directory']]) {
@@ -231,7 +246,12 @@ addEventListener('drop', (event) => {
   if (!$('uploader').hidden) add(uploadDropped, event.dataTransfer);
 });
 
-$('folder').addEventListener('change', ({ target }) => save('sessionStorage', 'folder', target.value));
+$('folder').addEventListener('change', async ({ target }) => {
+  const typed = target.value;
+  // Adding files repeats the check, and reports a failure.
+  const path = await enteredName(typed, '/', knownFolder).catch(() => null);
+  if (path !== null && target.value === typed) setFolder(path);
+});
 $('folder').addEventListener('input', () => {
   $('destination-owner').textContent = describeOwner($('folder').value, identity);
 });
@@ -324,11 +344,7 @@ session.subscribe(() => {
 
 /** Sets the destination folder to `path` and signs in with the token `candidate`. */
 function applySettings(candidate, path) {
-  if (path) {
-    $('folder').value = path;
-    save('sessionStorage', 'folder', path);
-    $('destination-owner').textContent = describeOwner(path, identity);
-  }
+  if (path) setFolder(path);
   if (!candidate) signOut();
   else if (candidate !== session.value?.token) signIn(candidate);
 }

@@ -28,11 +28,3 @@ export function splitAddress(path) {
   const [, source, original = path] = /^\/tenant:\/@([^/]+)(\/.*)$/s.exec(path) ?? [];
   return { source, original };
 }
-
-/**
- * Returns the path in a text field that began with `initial`. The field drops line breaks, which a name can have.
- * @param {string} text
- * @param {string} initial
- * @returns {string}
- */
-export const enteredPath = (text, initial) => (text === initial.replace(/[\r\n]/g, '') ? initial : text);

@@ -15,6 +15,7 @@ const ONLY_IF_NEW = { 'If-None-Match': '*' };
 /** @typedef {'waiting' | 'running' | 'paused' | 'conflict' | 'failed' | 'done' | 'skipped'} UploadState */
 /** @typedef {import('./session.js').Session} Session */
 /** @typedef {[file: File, relativePath: string]} Found */
+/** @typedef {string | Promise<string>} Folder A typed path may need a request, for which a drop cannot wait. */
 
 /** What the console and the upload page do differently. */
 export const settings = {
@@ -232,12 +233,14 @@ export function control(action, chosen) {
 }
 
 /**
- * @param {string} folder
+ * @param {Folder} destination
  * @param {Iterable<Found> | AsyncIterable<Found>} found
  * @returns {Promise<void>}
  */
-async function add(folder, found) {
+async function add(destination, found) {
   const owner = session.value;
+  const folder = await Promise.resolve(destination).catch((error) => void settings.onNotAdded(messageOf(error)));
+  if (!folder) return;
   if (!settings.keepsFinished && [...queue.values()].every(({ isFinished }) => isFinished)) queue.clear();
   let [count, isReserved] = [0, false];
   for await (const [file, name] of found) {
@@ -305,7 +308,7 @@ async function* walk(entry, prefix) {
 
 /**
  * Uploads files from a file input. Files of a chosen folder keep their relative paths.
- * @param {string} folder
+ * @param {Folder} folder
  * @param {FileList | File[]} files
  * @returns {void}
  */
@@ -317,7 +320,7 @@ export function uploadFiles(folder, files) {
 
 /**
  * Uploads dropped files and folders. Call it during the `drop` event, after which they are inaccessible.
- * @param {string} folder
+ * @param {Folder} folder
  * @param {DataTransfer} dataTransfer
  * @returns {void}
  */

@@ -5,6 +5,7 @@ import { Dialog, openDialog } from '../../components/dialog.js';
 import { Empty, loaded } from '../../components/states.js';
 import { toast } from '../../components/toasts.js';
 import { call } from '../../lib/api.js';
+import { enteredFolder } from '../../lib/entered.js';
 import { formatTime, visible } from '../../lib/format.js';
 import { nameOf } from '../../lib/paths.js';
 import { html } from '../../lib/preact.js';
@@ -63,7 +64,7 @@ export const AuditingDialog = ({ path }) => {
 /** @type {(props: { root: string }) => View} */
 const AddDialog = ({ root }) => {
   /** @type {(fields: Record<string, string>) => Promise<void>} */
-  const add = ({ folder }) => setAuditing(`${root}${folder}/`.replace(/\/+/g, '/'), true);
+  const add = async ({ folder }) => setAuditing(await enteredFolder(folder, '', root), true);
   return html`
     <${Dialog} title="Audit a folder" submit="Turn on" onSubmit=${add}>
       <${Field} label="Folder" hint="Enter / to audit all of the tenant's files.">

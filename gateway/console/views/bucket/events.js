@@ -48,8 +48,8 @@ const RuleDialog = ({ list, targets }) => {
       element('FilterRule', field('Name', name), field('Value', fields[name])),
     );
     const parts = [
-      field('Id', fields.name),
-      field('Queue', `arn:aws:sqs:::${fields.target}`),
+      field('Id', fields.name.trim()),
+      field('Queue', `arn:aws:sqs:::${fields.target.trim()}`),
       ...events.map((event) => field('Event', event)),
       element('Filter', element('S3Key', ...filters)),
     ];

@@ -46,7 +46,7 @@ const RuleDialog = ({ list }) => {
   /** @type {(fields: Record<string, string>) => Promise<void>} */
   const submit = ({ name, prefix, action, days }) => {
     const chosen = ACTIONS[Number(action)];
-    const head = field('ID', name) + element('Filter', field('Prefix', prefix)) + field('Status', 'Enabled');
+    const head = field('ID', name.trim()) + element('Filter', field('Prefix', prefix)) + field('Status', 'Enabled');
     return changeRules(list, (rules) => [...rules, head + element(chosen.name, field(chosen.days, days))]);
   };
   return html`

@@ -10,17 +10,15 @@ import { beginFolderCopy, copyFile } from './copy.js';
 import { DestinationFields, destinationOf, splitName } from './destination.js';
 
 /**
- * `canWrite` is whether the copy can be made next to the original.
- * @type {(props: { from: string, canWrite: boolean }) => View}
+ * `folder` is the suggested destination.
+ * @type {(props: { from: string, folder: string }) => View}
  */
-export const CopyDialog = ({ from, canWrite }) => {
+export const CopyDialog = ({ from, folder }) => {
   const [name, isFolder] = [nameOf(from), from.endsWith('/')];
-  const initial = canWrite
-    ? { name: splitName(name, isFolder).join(' copy'), folder: parentOf(from) }
-    : { name, folder: '/' };
+  const initial = { name: folder === parentOf(from) ? splitName(name, isFolder).join(' copy') : name, folder };
   /** @type {(fields: Record<string, string>) => Promise<void>} */
   const submit = async (fields) => {
-    const to = destinationOf(fields, initial, isFolder);
+    const to = await destinationOf(fields, initial, isFolder);
     if (isFolder) {
       await beginFolderCopy(from, to);
       openDialog(html`<${CopyProgressDialog} from=${from} to=${to} />`);

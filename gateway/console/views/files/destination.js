@@ -1,6 +1,7 @@
 // The fields that name the destination of a move or a copy.
 
 import { Field } from '../../components/basics.js';
+import { enteredFolder, enteredName } from '../../lib/entered.js';
 import { html } from '../../lib/preact.js';
 import { joinPath } from './entries.js';
 
@@ -22,13 +23,12 @@ export function splitName(name, isFolder) {
  * @param {Record<string, string>} fields
  * @param {Destination} initial
  * @param {boolean} isFolder
- * @returns {string}
+ * @returns {Promise<string>}
  */
-export function destinationOf(fields, initial, isFolder) {
-  // A text field drops line breaks, which must not change a value that the user left alone.
-  /** @type {(key: keyof Destination) => string} */
-  const valueOf = (key) => (fields[key] === initial[key].replace(/[\r\n]/g, '') ? initial[key] : fields[key]);
-  return joinPath(valueOf('folder'), valueOf('name')) + (isFolder ? '/' : '');
+export async function destinationOf(fields, initial, isFolder) {
+  const folder = await enteredFolder(fields.folder, initial.folder);
+  const name = await enteredName(fields.name, folder, initial.name);
+  return joinPath(folder, name) + (isFolder ? '/' : '');
 }
 
 /** @type {(props: { initial: string, autofocus?: boolean }) => View} */

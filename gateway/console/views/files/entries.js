@@ -75,21 +75,19 @@ export const isHidden = (error) => error instanceof ApiError && [403, 404, 410].
 export const canBeInName = (text) => !text.includes('/') && new TextEncoder().encode(text).length <= NAME_BYTES_MAX;
 
 /**
- * Returns the path of a new entry from what the user typed, or throws if the name is invalid.
+ * Returns the path of a new entry, or throws if the name is invalid.
  * @param {string} folder
  * @param {string} name
  * @returns {string}
  */
 export function joinPath(folder, name) {
-  const parent = `/${folder}/`.replace(/\/+/g, '/');
-  if (!folder.trim()) throw new Error('Enter a folder.');
-  if (!name.trim()) throw new Error('Enter a name.');
+  if (!name) throw new Error('Enter a name.');
   if (name.includes('/')) throw new Error('A name cannot contain a slash.');
   if (new TextEncoder().encode(name).length > NAME_BYTES_MAX) {
     throw new Error(`A name can have at most ${NAME_BYTES_MAX} bytes.`);
   }
-  if (parent === '/' && name.startsWith('tenant:')) throw new Error('A top-level name cannot start with "tenant:".');
-  return parent + name;
+  if (folder === '/' && name.startsWith('tenant:')) throw new Error('A top-level name cannot start with "tenant:".');
+  return folder + name;
 }
 
 /**

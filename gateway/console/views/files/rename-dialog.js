@@ -14,7 +14,7 @@ export const RenameDialog = ({ entry }) => {
   const initial = { name: entry.name, folder: parentOf(from) };
   /** @type {(fields: Record<string, string>) => Promise<void>} */
   const submit = async (fields) => {
-    const to = destinationOf(fields, initial, isFolder);
+    const to = await destinationOf(fields, initial, isFolder);
     if (to === from) return;
     await rename(from, to);
     toast(parentOf(to) === initial.folder ? `Renamed to "${nameOf(to)}".` : `Moved "${entry.name}".`);

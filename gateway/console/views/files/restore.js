@@ -2,7 +2,8 @@
 
 import { Field } from '../../components/basics.js';
 import { ApiError, call } from '../../lib/api.js';
-import { enteredPath, splitAddress } from '../../lib/paths.js';
+import { enteredPath } from '../../lib/entered.js';
+import { splitAddress } from '../../lib/paths.js';
 import { html } from '../../lib/preact.js';
 
 /** @type {(props: { original: string, onChange?: (event: Event) => void }) => View} */
@@ -26,7 +27,7 @@ export const RestoreFields = ({ original, onChange }) => html`
  */
 export async function restore(address, fields) {
   const existing = /** @type {Api.OnExisting} */ (fields.existing);
-  const to = enteredPath(fields.to, splitAddress(address).original);
+  const to = await enteredPath(fields.to, splitAddress(address).original);
   try {
     return await call('POST restore', { body: { from: address, to, existing } });
   } catch (error) {

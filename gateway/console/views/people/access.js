@@ -4,6 +4,7 @@ import { Badge, Field, Name, Notice } from '../../components/basics.js';
 import { Dialog, openDialog } from '../../components/dialog.js';
 import { loaded } from '../../components/states.js';
 import { ApiError, call, send } from '../../lib/api.js';
+import { enteredName } from '../../lib/entered.js';
 import { capitalize, formatTime } from '../../lib/format.js';
 import { parentOf } from '../../lib/paths.js';
 import { html, useId, useState } from '../../lib/preact.js';
@@ -47,31 +48,36 @@ async function loadGrants(who, signal) {
   return { grants, isComplete: isComplete && members.size === groups.size };
 }
 
+/** @type {(path: string) => string} */
+const absolute = (path) => `/${path}`.replace(/\/+/g, '/');
+
 /** @type {(props: { who: Principal }) => View} */
 const GrantForm = ({ who }) => {
   const [text, setText] = useState('');
-  const [missing, setMissing] = useState('');
+  const [missing, setMissing] = useState(/** @type {{ text: string, folder: string } | null} */ (null));
   const listId = useId();
   const root = who.tenant === me().tenant_name ? '' : `/tenant:${who.tenant}`;
-  const folder = `/${text.trim()}`.replace(/\/+/g, '/');
-  const [parent, path] = [useSettled(folder.endsWith('/') ? folder : parentOf(folder)), root + folder];
+  const typed = absolute(text.trimStart());
+  const parent = useSettled(typed.endsWith('/') ? typed : parentOf(typed));
   // These are only suggestions, so the first page is enough.
   const listing = useQuery((signal) => call('GET list/{path}', { params: { path: root + parent }, signal }), [parent]);
   const folders = listing.data?.entries.filter(({ type }) => type === 'directory' || type === 'mount');
-  const isMissing = missing === path;
+  const isMissing = missing?.text === text;
 
   /** @type {(fields: Record<string, string>) => Promise<void>} */
   const grant = async ({ permission }) => {
     if (!text.trim()) throw new Error('Enter a folder, or / for all files.');
+    const folder = absolute(await enteredName(text, root));
+    const path = root + folder;
     if (isMissing) {
       await send('PUT files/{path}', { params: { path: path.replace(/\/?$/, '/') } });
-      setMissing('');
+      setMissing(null);
     }
     try {
       await createGrant({ path, to: referenceTo(who), permission });
     } catch (error) {
       if (isMissing || !(error instanceof ApiError && error.status === 404)) throw error;
-      return setMissing(path);
+      return setMissing({ text, folder });
     }
     setText('');
   };
@@ -98,7 +104,7 @@ const GrantForm = ({ who }) => {
       ${
         isMissing &&
         html`<div role="alert">
-          <${Notice} tone="warn"><${Name} text=${folder} wrap /> does not exist yet.<//>
+          <${Notice} tone="warn"><${Name} text=${missing.folder} wrap /> does not exist yet.<//>
         </div>`
       }
     <//>

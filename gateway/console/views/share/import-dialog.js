@@ -4,6 +4,7 @@ import { Field, Name } from '../../components/basics.js';
 import { Dialog } from '../../components/dialog.js';
 import { toast } from '../../components/toasts.js';
 import { ApiError, call } from '../../lib/api.js';
+import { enteredPath } from '../../lib/entered.js';
 import { formatBytes, plural, visible } from '../../lib/format.js';
 import { html, useRef } from '../../lib/preact.js';
 
@@ -37,10 +38,12 @@ async function runImport(body, key) {
 
 /** @type {(props: { share?: Api.SharedItem }) => View} */
 export const ImportDialog = ({ share }) => {
+  const initial = share ? `/imports/${visible(share.name)}` : '';
   const last = useRef({ request: '', key: '' });
   /** @type {(fields: Record<string, string>) => Promise<void>} */
   const submit = async ({ reference, password, destination }) => {
-    const body = { share_ref: reference.trim(), password: password || null, target_path: destination };
+    const target = await enteredPath(destination, initial);
+    const body = { share_ref: reference.trim(), password: password || null, target_path: target };
     const request = JSON.stringify(body);
     if (request !== last.current.request) last.current = { request, key: randomKey() };
     const { files, bytes, path, left_out: skipped } = await runImport(body, last.current.key);
@@ -79,7 +82,7 @@ export const ImportDialog = ({ share }) => {
           autocapitalize="off"
           autocomplete="off"
           placeholder="/imports/reports"
-          defaultValue=${share ? `/imports/${visible(share.name)}` : ''}
+          defaultValue=${initial}
         />
       <//>
     <//>

@@ -5,10 +5,12 @@ import { CopyField } from '../../components/copy-field.js';
 import { loaded } from '../../components/states.js';
 import { Pager } from '../../components/table.js';
 import { absoluteUrl, call } from '../../lib/api.js';
+import { enteredName } from '../../lib/entered.js';
 import { capitalize, formatTime, plural, visible } from '../../lib/format.js';
 import { html, useState } from '../../lib/preact.js';
 import { usePages, useQuery } from '../../lib/query.js';
 import { managesTenant, me } from '../../lib/session.js';
+import { canChangeAs } from '../files/access.js';
 import { AccessRow, ActionButton, InlineForm, Options, canWrite, withoutKind } from './parts.js';
 
 const HOUR_S = 3600;
@@ -44,7 +46,7 @@ export const useLinks = (path) =>
     [path],
   );
 
-/** @type {(link: Api.PublicLink) => string} */
+/** @type {(link: { creator: Api.ChangeActor }) => string} */
 export function creatorOf({ creator: { name, tenant } }) {
   if (name) return name.startsWith('key:') ? `Key ${withoutKind(name)}` : withoutKind(name);
   if (tenant === me().tenant_name) return 'Deleted user or key';
@@ -122,6 +124,7 @@ function refusalOf(creators) {
 const LinkForm = ({ path, onCreated }) => {
   // The form also works without the policy, because the server enforces it.
   const { data: policy } = useQuery((signal) => call('GET public-link-policy', { query: { path }, signal }), [path]);
+  const { data: isEditor = canWrite() } = useQuery((signal) => canChangeAs('editor', path, signal), [path]);
   const [method, setMethod] = useState(/** @type {Api.PresignMethod} */ ('download'));
   const [chosenS, setChosenS] = useState(DEFAULT_LIFETIME_S);
   if (policy && !policy.may_create) return html`<${Notice}>${refusalOf(policy.creators)}<//>`;
@@ -132,7 +135,7 @@ const LinkForm = ({ path, onCreated }) => {
   /** @type {(fields: import('./parts.js').Fields) => Promise<void>} */
   const create = async ({ file = '', label, password, follow }) => {
     const body = {
-      path: path + file,
+      path: path + (await enteredName(file, path)),
       method,
       label: label.trim(),
       expires_in: lifetimeS,
@@ -142,7 +145,7 @@ const LinkForm = ({ path, onCreated }) => {
   };
   const methods = [
     ['download', isFolder ? 'View and download the files' : 'View and download the file'],
-    ...(canWrite() ? [['upload', isFolder ? 'Upload files' : 'Replace the file']] : []),
+    ...(isEditor ? [['upload', isFolder ? 'Upload files' : 'Replace the file']] : []),
   ];
   /** @type {(event: On<HTMLSelectElement>) => void} */
   const chooseMethod = ({ currentTarget }) => setMethod(currentTarget.value === 'upload' ? 'upload' : 'download');

@@ -4,15 +4,17 @@ import { Field } from '../../components/basics.js';
 import { Dialog } from '../../components/dialog.js';
 import { toast } from '../../components/toasts.js';
 import { call } from '../../lib/api.js';
+import { enteredPath } from '../../lib/entered.js';
 import { formatBytes, plural } from '../../lib/format.js';
-import { enteredPath } from '../../lib/paths.js';
 import { html } from '../../lib/preact.js';
 
 /** @type {(props: { folder: string }) => View} */
 export const CreateDialog = ({ folder }) => {
   /** @type {(fields: Record<string, string>) => Promise<void>} */
-  const create = async ({ name, path }) => {
-    const { files, bytes } = await call('POST snapshots', { body: { name, path: enteredPath(path, folder) } });
+  const create = async (fields) => {
+    const name = fields.name.trim();
+    const path = await enteredPath(fields.path, folder);
+    const { files, bytes } = await call('POST snapshots', { body: { name, path } });
     toast(`Created "${name}" with ${plural(files, 'file')} (${formatBytes(bytes)}).`);
   };
   return html`
