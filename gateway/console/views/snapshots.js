@@ -1,4 +1,4 @@
-// Snapshots. A folder's path lists those at, below and above it, and an address shows the contents of one.
+// Snapshots. A folder's path lists those that have it or are below it, and an address shows the contents of one.
 
 import { splitAddress } from '../lib/paths.js';
 import { html } from '../lib/preact.js';

@@ -23,11 +23,12 @@ export const RestoreFields = ({ original, onChange }) => html`
 /**
  * @param {string} address
  * @param {Record<string, string>} fields The values of `RestoreFields`.
+ * @param {string} [proposed] The path with which the form began.
  * @returns {Promise<Api.UndoResult>}
  */
-export async function restore(address, fields) {
+export async function restore(address, fields, proposed = splitAddress(address).original) {
   const existing = /** @type {Api.OnExisting} */ (fields.existing);
-  const to = await enteredPath(fields.to, splitAddress(address).original);
+  const to = await enteredPath(fields.to, proposed);
   try {
     return await call('POST restore', { body: { from: address, to, existing } });
   } catch (error) {

@@ -6,10 +6,11 @@ import { Card, Page } from '../../components/layout.js';
 import { Menu } from '../../components/menu.js';
 import { Empty, loaded } from '../../components/states.js';
 import { pagedTable } from '../../components/table.js';
+import { perform } from '../../components/toasts.js';
 import { call } from '../../lib/api.js';
 import { download } from '../../lib/download.js';
 import { formatTime, visible } from '../../lib/format.js';
-import { pathOf, splitAddress } from '../../lib/paths.js';
+import { parentOf, pathOf, splitAddress } from '../../lib/paths.js';
 import { html } from '../../lib/preact.js';
 import { usePages, useQuery } from '../../lib/query.js';
 import { linkTo } from '../../lib/router.js';
@@ -22,22 +23,31 @@ import { RestoreDialog } from './restore-dialog.js';
 const PAGE_SIZE = 100;
 
 /**
- * Returns the snapshot that contains an address, or null.
- * @param {string} address
- * @param {AbortSignal} signal
- * @returns {Promise<Api.Snapshot | null>}
+ * Returns the snapshot that has the folder at an address, or null.
+ * @param {string} path
+ * @param {AbortSignal} [signal]
+ * @returns {Promise<Api.DirectorySnapshot | null>}
  */
-async function findSnapshot(address, signal) {
-  /** @type {string | null} */
-  let after = null;
-  do {
-    /** @type {Api.SnapshotPage} */
-    const page = await call('GET snapshots', { query: { path: splitAddress(address).original, after }, signal });
-    const found = page.snapshots.find((snapshot) => address.startsWith(`/${snapshot.address}`));
-    if (found) return found;
-    after = page.next;
-  } while (after);
-  return null;
+async function findSnapshot(path, signal) {
+  const { snapshots } = await call('GET directory-snapshots', { query: { path }, signal });
+  return snapshots[0] ?? null;
+}
+
+/**
+ * Where the file or folder at an address belongs now. `found` describes that folder, or the file's.
+ * @type {(address: string, found: Api.DirectorySnapshot | null) => string}
+ */
+const presentPathOf = (address, found) =>
+  typeof found?.present_path === 'string'
+    ? `/${found.present_path}${address.slice(address.lastIndexOf('/') + 1)}`
+    : splitAddress(address).original;
+
+/** @type {(snapshot: Api.DirectorySnapshot, address: string) => Promise<void>} */
+async function openRestore(snapshot, address) {
+  // A subfolder may have been renamed by itself.
+  const found = await findSnapshot(address.endsWith('/') ? address : parentOf(address));
+  const target = presentPathOf(address, found);
+  openDialog(html`<${RestoreDialog} snapshot=${snapshot} address=${address} target=${target} />`);
 }
 
 /** @type {(entry: Api.Entry, siblings?: Api.Entry[]) => View} */
@@ -57,7 +67,7 @@ function nameCell(entry, siblings) {
   `;
 }
 
-/** @type {(props: { snapshot: Api.Snapshot, path: string }) => View} */
+/** @type {(props: { snapshot: Api.DirectorySnapshot, path: string }) => View} */
 const SavedFolder = ({ snapshot, path }) => {
   const pages = usePages(
     async (/** @type {string | undefined} */ after, signal) => {
@@ -67,10 +77,10 @@ const SavedFolder = ({ snapshot, path }) => {
     },
     [path],
   );
-  const { original } = splitAddress(path);
-  const { data: canRestore = false } = useQuery((signal) => canChangeAs('editor', original, signal), [original]);
+  const present = presentPathOf(path, snapshot);
+  const { data: canRestore = false } = useQuery((signal) => canChangeAs('editor', present, signal), [present]);
   /** @type {(address: string) => void} */
-  const restore = (address) => openDialog(html`<${RestoreDialog} snapshot=${snapshot} address=${address} />`);
+  const restore = (address) => void perform(() => openRestore(snapshot, address));
   /** @type {(entry: Api.Entry) => View} */
   const menuCell = (entry) => {
     const items = [
@@ -90,8 +100,10 @@ const SavedFolder = ({ snapshot, path }) => {
       { title: 'Actions', kind: 'actions', width: '3.75rem', cell: menuCell },
     ],
   });
-  const origin = html`<${Name} text=${`/${snapshot.path}`} wrap />`;
-  const description = html`A snapshot of ${origin} from ${formatTime(snapshot.created)}.`;
+  const root = `/${snapshot.root_address}`;
+  const origin = html`<${Name} text=${splitAddress(root).original} wrap />`;
+  const renamed = present !== splitAddress(path).original && html`This folder is now <${Name} text=${present} wrap />.`;
+  const description = html`A snapshot of ${origin} from ${formatTime(snapshot.created)}. ${renamed}`;
   const actions = html`
     <${Badge}>Read-only<//>
     <${Button} icon="download" onClick=${() => download(path)}>Download folder<//>
@@ -101,7 +113,7 @@ const SavedFolder = ({ snapshot, path }) => {
     <${Page} title=${html`<${Name} text=${snapshot.name} />`} description=${description} actions=${actions}>
       <div class="files">
         <${Card} flush>
-          <div class="toolbar"><${Breadcrumbs} view="snapshots" root=${`/${snapshot.address}`} path=${path} /></div>
+          <div class="toolbar"><${Breadcrumbs} view="snapshots" root=${root} path=${path} /></div>
           ${list}
         <//>
       </div>

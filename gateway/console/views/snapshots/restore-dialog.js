@@ -24,16 +24,19 @@ const ReplaceWarning = ({ original, to }) => {
   return html`<${Notice} tone="warn">${effect} ${data && recovery}<//>`;
 };
 
-/** @type {(props: { snapshot: Api.Snapshot, address: string }) => View} */
-export const RestoreDialog = ({ snapshot, address }) => {
+/**
+ * `target` is the path that the dialog proposes.
+ * @type {(props: { snapshot: Api.DirectorySnapshot, address: string, target: string }) => View}
+ */
+export const RestoreDialog = ({ snapshot, address, target }) => {
   const { original } = splitAddress(address);
-  const [choice, setChoice] = useState({ to: original, existing: 'refuse' });
+  const [choice, setChoice] = useState({ to: target, existing: 'refuse' });
   const replaces = choice.existing === 'replace';
   /** @type {(event: On<HTMLInputElement | HTMLSelectElement>) => void} */
   const choose = ({ currentTarget: { name, value } }) => setChoice((old) => ({ ...old, [name]: value }));
   /** @type {(fields: Record<string, string>) => Promise<void>} */
   const submit = async (fields) => {
-    const { files, skipped } = await restore(address, fields);
+    const { files, skipped } = await restore(address, fields, target);
     const restored = `Restored ${plural(files, 'file')}.`;
     const rest = plural(skipped, 'entry', 'entries');
     if (skipped === 0) toast(restored);
@@ -52,11 +55,11 @@ export const RestoreDialog = ({ snapshot, address }) => {
       onSubmit=${submit}
     >
       <${Facts} items=${facts} />
-      <${RestoreFields} original=${original} onChange=${choose} />
+      <${RestoreFields} original=${target} onChange=${choose} />
       <div role="status">
         ${
           replaces
-            ? html`<${ReplaceWarning} original=${original} to=${choice.to} />`
+            ? html`<${ReplaceWarning} original=${target} to=${choice.to} />`
             : html`<${Notice}>Nothing is replaced or deleted. For an exact copy, enter a new path.<//>`
         }
       </div>
