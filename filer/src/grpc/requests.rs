@@ -23,10 +23,12 @@ use hay_namespace::query::labels::labels;
 use hay_namespace::query::traits::traits;
 use hay_namespace::query::{quota_bytes, search};
 use hay_namespace::rows::Rows;
+use hay_namespace::s3::other_uploads::list_others;
 use hay_namespace::savings::queued_bytes;
 use hay_namespace::tenants::{declarations, key_policy, key_state, was_created};
+use hay_namespace::undo::directory_snapshots::directory_snapshots;
 use hay_namespace::undo::query::{attributed_saved, deleted, former_grants, versions};
-use hay_namespace::uploads::{list_others, query as uploads};
+use hay_namespace::uploads::query as uploads;
 use hay_namespace::{audited, conversion, offsite, review};
 use hay_rpc::convert::encode_named;
 
@@ -121,6 +123,10 @@ impl Filer {
             AnyRequest::SavedQuery(request) => reply(request, |query| {
                 core.read_as(caller, Attempt::READ, Large, move |rows| attributed_saved(rows, caller, &query))
             }),
+            AnyRequest::DirectorySnapshotsQuery(request) => reply(request, |query| {
+                let list = move |rows: &dyn Rows| directory_snapshots(rows, caller, &query);
+                core.read_as(caller, Attempt::READ, Large, list)
+            }),
             AnyRequest::VersionsQuery(request) => reply(request, |query| {
                 core.read_as(caller, Attempt::READ, Large, move |rows| versions(rows, caller, &query))
             }),
@@ -145,8 +151,7 @@ impl Filer {
                 reply(request, |query| core.shared_with_me(caller, query))
             }
             AnyRequest::ShareQuery(request) => reply(request, |query| {
-                core.shares(caller, query)
-                    .map_ok(|page| replies::page(page, |(id, row)| replies::share(id, row)))
+                core.shares(caller, query).map_ok(|page| replies::page(page, replies::share))
             }),
             AnyRequest::CheckPublicLink(request) => reply(request, |link| {
                 core.read_as(caller, Attempt::READ, Small, move |rows| {

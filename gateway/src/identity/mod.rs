@@ -9,4 +9,5 @@ pub(crate) mod oidc;
 pub(crate) mod presigned;
 pub(crate) mod root_key;
 pub(crate) mod s3_sessions;
+pub(crate) mod token_terms;
 pub(crate) mod tokens;

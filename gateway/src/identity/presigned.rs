@@ -33,7 +33,7 @@ use parking_lot::Mutex;
 use ring::hmac;
 use tokio::sync::OnceCell;
 
-use crate::identity::narrow::TokenTerms;
+use crate::identity::token_terms::TokenTerms;
 use crate::identity::tokens::{AcceptedKeys, TokenKeys, mask};
 use crate::limits::{PRESIGNED_AUDIT_CACHE_MAX, PRESIGNED_AUDIT_INTERVAL};
 

@@ -11,7 +11,8 @@ use parking_lot::Mutex;
 
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
-use crate::identity::narrow::{Narrowing, PrefixHash};
+use crate::identity::narrow::Narrowing;
+use crate::identity::token_terms::PrefixHash;
 use crate::message::request::path::TreePath;
 use crate::operations::read::Lookup;
 

@@ -433,6 +433,9 @@ fn apply_action(
             Ok(answer)
         }
         Action::Sharing(request) => shares::change(context, command.token, auth, request),
+        Action::Upload(uploads::UploadOp::AbortOther(id)) => {
+            crate::s3::other_uploads::abort(context, auth.tenant, id)
+        }
         Action::Upload(request) => {
             let uploader = scope::as_uploader(context.scope, auth);
             uploads::change(context, &uploader, request)

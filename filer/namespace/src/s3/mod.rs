@@ -31,6 +31,7 @@ mod listing;
 mod lookup;
 pub(crate) mod multipart;
 mod objects;
+pub mod other_uploads;
 pub mod prefetch;
 mod rules;
 mod settings;

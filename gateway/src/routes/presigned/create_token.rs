@@ -9,8 +9,9 @@ use hay_common::limits::FILE_BYTES_MAX;
 
 use super::create::{creator, expiry, shorten};
 use crate::identity::auth::token;
-use crate::identity::narrow::{self, PrefixHash, TokenTerms};
+use crate::identity::narrow;
 use crate::identity::presigned::{Grant, Purpose, Salt, UrlKind};
+use crate::identity::token_terms::{PrefixHash, TokenTerms};
 use crate::limits::{NARROW_TOKEN_TTL_MAX, PRESIGNED_TTL_DEFAULT};
 use crate::message::reply::HttpError;
 use crate::message::request::invalid_argument;

@@ -29,11 +29,9 @@ mod begin;
 mod borrow;
 mod complete;
 mod join;
-mod others;
 pub mod query;
 
 pub use join::{ConcatPart, JoinUploads};
-pub use others::list_others;
 
 pub use hay_metadata::uploads::{
     AddChunks, BeginUpload, ChunkSource, CompleteRechunked, CompleteUpload, UploadOp, UploadProgress,
@@ -45,7 +43,7 @@ pub const SINCE: u8 = 4;
 pub const FORGET_SINCE: u8 = 29;
 
 /// The placeholder expiry of an upload's manifest, which expires with the upload instead.
-const EXPIRES_WITH_UPLOAD: u64 = u64::MAX;
+pub(crate) const EXPIRES_WITH_UPLOAD: u64 = u64::MAX;
 
 /// Applies an upload operation.
 pub(crate) fn change(context: &mut Context<'_, '_>, auth: &TokenRow, request: &UploadOp) -> OpResult<Answer> {
@@ -65,7 +63,8 @@ pub(crate) fn change(context: &mut Context<'_, '_>, auth: &TokenRow, request: &U
         UploadOp::AddReferences { upload, request } => {
             borrow::add_references(context, &upload_key(*upload), request)
         }
-        UploadOp::AbortOther(id) => others::abort(context, auth.tenant, id),
+        // No resumable upload has such an id. See `crate::s3::other_uploads`.
+        UploadOp::AbortOther(_) => upload_not_found(),
     }
 }
 
@@ -89,7 +88,7 @@ fn load_in_progress(rows: &dyn Rows, upload_key: &UploadKey) -> OpResult<UploadR
     }
 }
 
-fn upload_not_found<T>() -> OpResult<T> {
+pub(crate) fn upload_not_found<T>() -> OpResult<T> {
     refuse(ErrorCode::NotFound, "upload not found; it expired, was aborted or never existed")
 }
 

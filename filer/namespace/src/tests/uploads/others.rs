@@ -3,7 +3,7 @@
 use hay_metadata::uploads::OtherUploadId;
 
 use super::*;
-use crate::features::uploads::list_others;
+use crate::s3::other_uploads::list_others;
 use crate::schema::values::SERVICE_SINCE;
 
 fn new_world() -> World {

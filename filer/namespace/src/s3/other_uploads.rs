@@ -7,10 +7,10 @@ use hay_common::ids::{ManifestId, TenantId};
 use hay_common::limits::LIST_PAGE_MAX;
 use hay_metadata::uploads::{OtherUpload, OtherUploadId};
 
-use super::{EXPIRES_WITH_UPLOAD, upload_not_found};
 use crate::access::permissions::{RequiredAccess, authorize_for};
 use crate::command::{Caller, Context};
 use crate::contents::{manifest, quota};
+use crate::features::uploads::{EXPIRES_WITH_UPLOAD, upload_not_found};
 use crate::limits::{BUCKETS_SCANNED_MAX, LIST_PAGE_BYTES_MAX};
 use crate::rows::{OpResult, Order, Rows, RowsError, TreeView, Walk, read};
 use crate::s3::bucket_list::children;
@@ -55,7 +55,7 @@ pub fn list_others(
 
 /// Aborts an upload and takes its bytes off the quota. The commit of a request then finds its manifest abandoned or
 /// incomplete, and is refused.
-pub(super) fn abort(context: &mut Context<'_, '_>, tenant: TenantId, id: &OtherUploadId) -> OpResult<Answer> {
+pub(crate) fn abort(context: &mut Context<'_, '_>, tenant: TenantId, id: &OtherUploadId) -> OpResult<Answer> {
     match id {
         OtherUploadId::Multipart(position) => {
             let key = multipart_key(tenant, position);
