@@ -167,7 +167,7 @@ def test_every_api_counts_once_and_strangers_cost_nothing(server):
         ("POST", "?delete", invalid_item),
     ]:
         answer = requests.request(method, f"{server.s3_url}/{bucket}{target}", data=body, timeout=60)
-        assert not answer.ok, target
+        assert "<Error>" in answer.text, target
     stop_and_restart(server)
 
     assert_fields(total(caller), requests=1, received_bytes=5)

@@ -17,6 +17,8 @@ pub(crate) struct Notes {
     pub(crate) link: Option<u64>,
     /// The sender has only a URL, so its request can fail before its access is checked.
     pub(crate) has_only_url: bool,
+    /// Every item of a batch was refused, although the status says success.
+    pub(crate) has_only_refusals: bool,
     pub(crate) operation: Option<OperationName>,
     /// The bucket, if the host name selects it.
     pub(crate) host_bucket: Option<String>,

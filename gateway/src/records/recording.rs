@@ -167,7 +167,8 @@ impl Recording {
         // A refused gRPC call has the status 200.
         let refusal = notes.error.as_ref().filter(|_| notes.sent_bytes == 0);
         let status = refusal.map_or(self.status, |error| error.status);
-        let is_free = matches!(status, 401 | 403 | 429 | 500..) || (status >= 400 && notes.has_only_url);
+        let has_failed = status >= 400 || notes.has_only_refusals;
+        let is_free = matches!(status, 401 | 403 | 429 | 500..) || (has_failed && notes.has_only_url);
         // A client that leaves while its key is looked up has only an outdated tenant.
         let is_admitted = self.admission.owner().tenant.is_some();
         !is_free && is_admitted && self.admission.kind() != RequestKind::Administration

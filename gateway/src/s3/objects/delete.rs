@@ -19,6 +19,7 @@ use hay_s3::xml::{Element, XmlWriter, malformed};
 use http::{Method, StatusCode};
 use tokio::sync::OnceCell;
 
+use crate::admission::Admission;
 use crate::message::reply;
 use crate::message::reply::Reply;
 use crate::s3::request::S3Request;
@@ -113,9 +114,8 @@ pub(crate) async fn delete_objects(request: &Arc<S3Request>, document: &[u8]) ->
     let deletes = items.into_iter().map(|item| async move {
         match item.delete(request, context.clone()).await {
             Err(failure) if ends_batch(&failure) => Err(failure),
-            Err(failure) if request.is_anonymous || S3Code::of(&failure).0 == S3Code::AccessDenied => {
-                // The first denial ends the batch if it does not depend on the key. An invalid item fails before
-                // its access is checked, and must not give a stranger a success that the bucket's owner pays for.
+            Err(failure) if S3Code::of(&failure).0 == S3Code::AccessDenied => {
+                // The first denial ends the batch if it does not depend on the key.
                 checked.get_or_try_init(|| request.query::<()>(S3Read::CheckDelete)).await?;
                 Ok((item, Err(failure)))
             }
@@ -131,6 +131,7 @@ pub(crate) async fn delete_objects(request: &Arc<S3Request>, document: &[u8]) ->
     // Any caller can get a large report of errors, so it is charged like a read. A batch that has deleted
     // something must not fail, because its retry would add more delete markers.
     if results.iter().all(|(_, result)| result.is_err()) {
+        Admission::current().notes.lock().has_only_refusals = true;
         request.app.response_memory.charge(&Method::GET, reply.body_mut().buffered_mut())?;
     }
     Ok(reply)
