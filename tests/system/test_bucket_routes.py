@@ -80,6 +80,40 @@ def test_traits_follow_renames_and_the_callers_access(tenant, s3, bucket):
         user.native("POST", "traits", json={"path": f"{bucket}/{path}", "below": below}, expect=400)
 
 
+def test_traits_and_versions_state_what_the_next_change_keeps(tenant, s3, bucket):
+    def stated(key, path, *below, field="displaces"):
+        found = key.native("POST", "traits", json={"path": f"{bucket}/{path}", "below": below}).json()
+        return [entry[field] for entry in found["traits"]]
+
+    def replaced_next():
+        versions = tenant.native("GET", f"versions/{bucket}/d/both").json()["versions"]
+        return [version["replaced_next"] for version in versions]
+
+    for key in ("d/before", "d/both"):
+        s3.put_object(Bucket=bucket, Key=key, Body=b"before")
+    assert stated(tenant, "d/", "before") == ["file", "file"]
+    set_versioning(s3, bucket, "Enabled")
+    for key in ("d/both", "d/after"):
+        s3.put_object(Bucket=bucket, Key=key, Body=b"after")
+    assert stated(tenant, "d/", "both") == ["nothing", "nothing"]
+    assert replaced_next() == [False, False]
+
+    set_versioning(s3, bucket, "Suspended")
+    files = ("before", "both", "after")
+    assert stated(tenant, "d/", *files) == ["any_null_version", "file", "older_version", "nothing"]
+    assert replaced_next() == [False, True]
+    assert stated(user_with(tenant, "editor", f"{bucket}/d/"), "d/", *files) == ["any_null_version"] * 4
+    viewer = user_with(tenant, "viewer", bucket)
+    assert stated(viewer, "d/both") == ["older_version"]
+    put_policy(s3, bucket, statement("Deny", "*", "s3:ListBucketVersions", bucket))
+    assert stated(viewer, "d/both") == ["any_null_version"]
+
+    for period_s in (3600, 0):
+        tenant.native("PUT", "trash", json={"period_s": period_s})
+        for field in ("trash_replaced_s", "trash_deleted_s"):
+            assert stated(viewer, "d/both", field=field) == [period_s]
+
+
 def test_deleted_files_are_listed_once_until_they_return(tenant, s3, bucket):
     set_versioning(s3, bucket, "Enabled")
     for key in ("d/a", "d/a", "d/back", "d/deep/b", "e"):

@@ -99,6 +99,23 @@ pub struct Traits {
     pub may_read_versions: bool,
     /// Whether it is a bucket of the caller's tenant, and the caller is an owner.
     pub may_read_settings: bool,
+    pub displaces: Displaced,
+    /// For how many seconds the trash keeps what a write displaces. 0 if it is not kept.
+    pub trash_replaced_s: u64,
+    /// For how many seconds the trash keeps what a delete displaces. 0 if it is not kept.
+    pub trash_deleted_s: u64,
+}
+
+/// What the next write or delete at a path removes without keeping it as a version: `nothing`, or the `file` itself
+/// (for a directory, each file). While versioning is suspended, it can be an `older_version`, whose ID is `null`.
+/// The answer is then `any_null_version` for a directory, and if the caller may not list the versions.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Displaced {
+    Nothing,
+    File,
+    OlderVersion,
+    AnyNullVersion,
 }
 
 /// A gateway's S3 endpoint and token issuers.

@@ -3,8 +3,8 @@
 
 use hay_api as api;
 use hay_cluster_client::filer::s3::{
-    BucketRequest, BucketSetting, ConditionKey, EntryTraits, RequestContext, S3Code, S3Read, S3Write,
-    SettingKind, TraitsQuery,
+    BucketRequest, BucketSetting, ConditionKey, Displaced, EntryTraits, RequestContext, S3Code, S3Read,
+    S3Write, SettingKind, TraitsQuery,
 };
 use hay_cluster_client::filer::{Connection, Whoami};
 use hay_common::error::Failure;
@@ -107,6 +107,14 @@ async fn traits(call: Call<'_>, body: api::TraitsRequest) -> Result<api::TraitsL
         versioning: super::bucket_list::versioning_json(traits.versioning),
         may_read_versions: traits.may_read_versions,
         may_read_settings: traits.may_read_settings,
+        displaces: match traits.displaces {
+            Displaced::Nothing => api::Displaced::Nothing,
+            Displaced::File => api::Displaced::File,
+            Displaced::OlderVersion => api::Displaced::OlderVersion,
+            Displaced::AnyNullVersion => api::Displaced::AnyNullVersion,
+        },
+        trash_replaced_s: traits.trash_replaced_ms.unwrap_or_default() / 1000,
+        trash_deleted_s: traits.trash_deleted_ms.unwrap_or_default() / 1000,
     };
     Ok(api::TraitsList { traits: found.into_iter().map(to_json).collect() })
 }

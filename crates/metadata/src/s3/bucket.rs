@@ -214,4 +214,21 @@ pub struct EntryTraits {
     pub versioning: Versioning,
     pub may_read_versions: bool,
     pub may_read_settings: bool,
+    pub displaces: Displaced,
+    /// How long the trash keeps what a write displaces. `None` if it does not.
+    pub trash_replaced_ms: Option<u64>,
+    /// The same for a delete.
+    pub trash_deleted_ms: Option<u64>,
+}
+
+/// What the next write or delete at a path removes without keeping it as a version.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub enum Displaced {
+    Nothing,
+    #[default]
+    File,
+    /// The file's null version, which is not the current one.
+    OlderVersion,
+    /// Any null version at or below the path. The history was not examined.
+    AnyNullVersion,
 }

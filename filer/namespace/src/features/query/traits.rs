@@ -1,25 +1,29 @@
-//! Reports which entries are buckets, are shared or keep versions. Listings omit this, since it costs more reads.
+//! Reports which entries are buckets, are shared or keep versions, and what a change to them would keep. Listings
+//! omit this, since it costs more reads.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use hay_common::error::ErrorCode;
-use hay_metadata::s3::{EntryTraits, TraitsQuery, VersionId, Versioning};
+use hay_common::ids::TenantId;
+use hay_metadata::s3::{Displaced, EntryTraits, TraitsQuery, VersionId, Versioning};
 use hay_metadata::undo::Source;
 
+use crate::access::buckets::Denials;
 use crate::access::buckets::scope::{check_new_name, is_granted};
 use crate::access::membership::is_shared_namespace;
 use crate::access::permissions::{RequiredAccess, identify, object_of};
 use crate::command::Caller;
-use crate::limits::GRANTS_LISTED_MAX;
+use crate::limits::{DENIAL_STEPS_MAX, GRANTS_LISTED_MAX};
 use crate::rows::entry_cache::EntryCache;
 use crate::rows::log_state::log_time;
-use crate::rows::{OpResult, Rows, TreeView, entry_at, refuse};
+use crate::rows::{OpResult, Rows, TreeView, entry_at, read, refuse};
 use crate::schema::path::EntryPath;
 use crate::schema::shared_namespaces::MOUNT_DIRECTORY;
 use crate::schema::shares::{ShareRow, shares};
-use crate::schema::values::{Access, GrantRow};
+use crate::schema::values::{Access, GrantRow, TenantRow};
 use crate::schema::{grants, keys};
-use crate::tree::saved::scan;
+use crate::tree::saved::{scan, trash};
+use crate::tree::versioning::history::find_version;
 use crate::tree::versioning::native::versioning_at;
 
 /// Returns the traits of the query's path, followed by those of the paths below it.
@@ -41,6 +45,13 @@ pub fn traits(rows: &dyn Rows, caller: Caller, query: &TraitsQuery) -> OpResult<
         offered.extend(found.iter().filter(|(_, row)| is_live(row.expires_ms)).map(|(_, row)| row.entry));
     }
     let may = |need: RequiredAccess<'_>| is_granted(requester.authorize_now(&cache, need));
+    let tenant_row = read::<TenantRow>(rows, &keys::tenant(tenant))?;
+    let of_tree = EntryTraits {
+        trash_replaced_ms: tenant_row.as_ref().and_then(|row| row.trash_keep_ms),
+        trash_deleted_ms: tenant_row.as_ref().and_then(trash::deleted_keep_ms),
+        ..EntryTraits::default()
+    };
+    let mut denials = Denials::new(&tree, &requester);
     let (mut buckets, mut found) = (BTreeMap::new(), Vec::new());
     for path in &paths {
         let top = path.find('/').and_then(|end| path.get(..=end)).unwrap_or_default();
@@ -53,7 +64,15 @@ pub fn traits(rows: &dyn Rows, caller: Caller, query: &TraitsQuery) -> OpResult<
             }
         };
         buckets.insert(top, (versioning, may_read_versions));
-        let mut traits = EntryTraits { versioning, may_read_versions, ..EntryTraits::default() };
+        let displaces = match versioning {
+            Versioning::Off => Displaced::File,
+            Versioning::Enabled => Displaced::Nothing,
+            Versioning::Suspended if may_read_versions && may_examine(&mut denials, path)? => {
+                displaced_while_suspended(&tree, tenant, path)?
+            }
+            Versioning::Suspended => Displaced::AnyNullVersion,
+        };
+        let mut traits = EntryTraits { versioning, may_read_versions, displaces, ..of_tree };
         if let Some(entry) = entry_at(&tree, tenant, path)? {
             let has_bucket_name = top != MOUNT_DIRECTORY && check_new_name(top.trim_end_matches('/')).is_ok();
             traits.is_bucket = has_buckets && path == top && has_bucket_name;
@@ -69,6 +88,23 @@ pub fn traits(rows: &dyn Rows, caller: Caller, query: &TraitsQuery) -> OpResult<
         found.push(traits);
     }
     Ok(found)
+}
+
+/// Whether `path` is a file's, and the bucket's policy lets the caller list its versions.
+fn may_examine(denials: &mut Denials<'_>, path: &str) -> OpResult<bool> {
+    if path.ends_with('/') || denials.steps > DENIAL_STEPS_MAX {
+        return Ok(false);
+    }
+    Ok(!denials.denies_listing(&Source::Version(VersionId::Null).address(path), true)?)
+}
+
+fn displaced_while_suspended(rows: &dyn Rows, tenant: TenantId, path: &str) -> OpResult<Displaced> {
+    let null = find_version(rows, tenant, path, Some(VersionId::Null))?;
+    Ok(match null.filter(|version| !version.entry.delete_marker) {
+        Some(version) if version.is_current() => Displaced::File,
+        Some(_) => Displaced::OlderVersion,
+        None => Displaced::Nothing,
+    })
 }
 
 fn paths_of(query: &TraitsQuery) -> OpResult<Vec<String>> {

@@ -37,6 +37,12 @@ fn retention(
     Ok(period.map(|period| (context.expiry_after(period), Accounting::Quota)))
 }
 
+/// How long the trash keeps what a caller deletes without the option `edit`. See [`retention`].
+pub(crate) fn deleted_keep_ms(tree: &TenantRow) -> Option<u64> {
+    let least_ms = tree.is_shared_namespace().then_some(FOREIGN_DELETE_KEPT.as_secs() * 1000);
+    tree.trash_keep_ms.max(least_ms)
+}
+
 /// Whether a delete may remove another tenant's files without its caller having noticed.
 fn may_be_of_others(context: &Context<'_, '_>, tenant: TenantId, tree: &TenantRow) -> bool {
     if tree.is_shared_namespace() {
