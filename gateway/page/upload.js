@@ -5,6 +5,7 @@ import { call, messageOf, send, signOut as revokeSignIn } from './console/lib/ap
 import { enteredFolder, enteredName } from './console/lib/entered.js';
 import { formatBytes, formatDuration, plural } from './console/lib/format.js';
 import { nameOf, parentOf } from './console/lib/paths.js';
+import { IRREVERSIBLE, UNKNOWN_RECOVERY, loadRecovery } from './console/lib/recovery.js';
 import { endSession, session, signOutReason, startSession } from './console/lib/session.js';
 import { load, save } from './console/lib/storage.js';
 import { control, queue, resumeInterrupted, settings, uploadDropped, uploadFiles, uploads } from './console/lib/upload-queue.js';
@@ -169,6 +170,23 @@ function drawTotals() {
   $('clear').hidden = !inStates('done', 'skipped').length;
 }
 
+/** The files that the notice about replacing describes, and the policy at that time. */
+let noticeSubject = '';
+
+/** Warns if the user can replace a file that may not be kept. */
+async function drawReplaceNotice() {
+  const paths = inStates('conflict', 'skipped').map(({ existingPath }) => existingPath);
+  const subject = [$('policy').value, ...paths].join('\0');
+  if (subject === noticeSubject) return;
+  noticeSubject = subject;
+  // Files that are yet to be added can go anywhere.
+  const recovery = $('policy').value === 'replace' ? UNKNOWN_RECOVERY : paths.length > 0 && (await loadRecovery('replace', paths));
+  if (subject !== noticeSubject) return;
+  const warnings = { lost: `${IRREVERSIBLE} ${recovery.text}`, unknown: recovery.text };
+  const warning = warnings[recovery.outcome];
+  $('replace-notice').textContent = warning ? `Before you replace a file: ${warning}` : '';
+}
+
 let [drawnAt, hasChanged] = [0, false];
 uploads.subscribe(() => (hasChanged = true));
 
@@ -190,6 +208,7 @@ function draw() {
     rows.get(upload).draw();
   }
   drawTotals();
+  drawReplaceNotice();
   showUnfinished();
   if (!queue.size || inStates('waiting', 'running', 'conflict').length) return;
   const [stored, rest] = [inStates('done').length, inStates('paused', 'failed')];
@@ -256,6 +275,7 @@ $('folder').addEventListener('input', () => {
   $('destination-owner').textContent = describeOwner($('folder').value, identity);
 });
 $('policy').addEventListener('change', ({ target }) => target.value !== 'ask' && control(target.value, inStates('conflict')));
+$('policy').addEventListener('change', drawReplaceNotice);
 $('pause-all').addEventListener('click', () => control('pause', inStates('waiting', 'running')));
 $('resume-all').addEventListener('click', () => control('resume', inStates('paused', 'failed')));
 $('clear').addEventListener('click', () => {

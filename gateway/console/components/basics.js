@@ -2,6 +2,7 @@
 
 import { formatPercent, visible } from '../lib/format.js';
 import { h, html } from '../lib/preact.js';
+import { IRREVERSIBLE } from '../lib/recovery.js';
 import ICONS from '../third-party/lucide/icons.js';
 
 /** @typedef {keyof typeof ICONS} IconName */
@@ -54,6 +55,13 @@ export const Notice = ({ tone = 'info', children }) => html`
     <div>${children}</div>
   </div>
 `;
+
+/**
+ * The warning before any change that cannot be undone. The children say what is lost, or why.
+ * @type {(props: { children: View }) => View}
+ */
+export const Irreversible = ({ children }) =>
+  html`<${Notice} tone="warn"><strong>${IRREVERSIBLE}</strong> ${children}<//>`;
 
 /**
  * A bar for `value` out of `max`. Without a tone it shows how full something is, and warns near the limit.

@@ -89,6 +89,8 @@ export class Upload {
   constructor(file, path) {
     this.file = file;
     this.path = path;
+    /** Where the conflicting file is stored. It differs from the path if that passes through a link. */
+    this.existingPath = path;
   }
 
   /** @returns {boolean} */
@@ -174,6 +176,8 @@ export class Upload {
       const { headers } = existing;
       // A compressing proxy makes the ETag weak, and a weak ETag never satisfies `If-Match`.
       this.#existingEtag = headers.get('ETag')?.replace(/^W\//, '') ?? '';
+      const link = headers.get('x-haystore-link');
+      this.existingPath = link ? `/${decodeURIComponent(link)}` : this.path;
       const size = headers.has('Content-Length') ? Number(headers.get('Content-Length')) : null;
       this.#enter('conflict', `Already exists (${formatBytes(size)})\n${formatTime(headers.get('Last-Modified'))}`);
       const policy = settings.conflictPolicy();

@@ -90,7 +90,7 @@ const Attributes = ({ path, details: { size, content_type: type, modified, etag,
     type && ['Type', name(type)],
     ['Modified', formatTime(modified)],
     ['Folder', name(parentOf(original))],
-    source && ['Snapshot', name(source)],
+    source && !source.startsWith('trash=') && ['Snapshot', name(source)],
     tier && ['Tier', html`<${Badge} tone=${tier}>${capitalize(tier)}<//>`],
     etag && ['ETag', html`<span class="mono">${name(etag.replace(/^W\/|"/g, ''))}</span>`],
   ];

@@ -1,147 +1,151 @@
-// Deleted and overwritten files, and the dialogs that restore or remove them.
+// Deleted and overwritten files.
 
 import { changedBy } from '../components/actor.js';
 import { Button, Icon, Name, Notice } from '../components/basics.js';
-import { Dialog, openDialog } from '../components/dialog.js';
+import { openDialog } from '../components/dialog.js';
 import { Card, Page } from '../components/layout.js';
 import { Menu } from '../components/menu.js';
 import { Empty } from '../components/states.js';
 import { pagedTable } from '../components/table.js';
-import { toast } from '../components/toasts.js';
-import { call } from '../lib/api.js';
-import { formatBytes, formatCount, formatDuration, formatTime, plural, visible } from '../lib/format.js';
-import { nameOf } from '../lib/paths.js';
+import { formatBytes, formatCount, formatDuration, formatTime, visible } from '../lib/format.js';
+import { pathOf } from '../lib/paths.js';
 import { html } from '../lib/preact.js';
-import { usePages, useQuery } from '../lib/query.js';
+import { usePages, useSettled } from '../lib/query.js';
+import { useParameters } from '../lib/router.js';
 import { managesTenant, me } from '../lib/session.js';
 import { useTenant } from './account/tenant-picker.js';
 import { TrashPeriodDialog, useTrashPeriod } from './account/trash-period.js';
+import { preview, readItems } from './files/columns.js';
+import { iconOf, isFolder } from './files/entries.js';
 import { showHistory } from './files/history.js';
-import { RestoreFields, restore } from './files/restore.js';
+import { SearchBox } from './files/search.js';
+import { SelectionFrame, batchOf, useSelection } from './files/selection.js';
+import {
+  FolderDialog,
+  RemoveDialog,
+  RemoveSelectionDialog,
+  RestoreItemDialog,
+  RestoreSelectionDialog,
+} from './trash/dialogs.js';
+import { loadPage, savedEntry } from './trash/items.js';
 
-const PAGE_SIZE = 100;
-const GRANTS_SHOWN_MAX = 10;
+/** @typedef {import('./trash/items.js').Row} Row */
 
-const canWrite = () => me().access !== 'read';
-const canManage = () => canWrite() && managesTenant();
+const NO_SEARCH = { search: '' };
 
-/**
- * Names the first grants that ended with the delete. Only an owner may list them.
- * @type {(props: { item: Api.TrashItem }) => View}
- */
-const FormerGrants = ({ item }) => {
-  const { data } = useQuery(
-    (signal) => call('GET permissions/former', { query: { path: item.address }, signal }),
-    [item.address],
-  );
-  if (data?.permissions.length === 0 && !data.next) return null;
-  const grants = data?.permissions.slice(0, GRANTS_SHOWN_MAX) ?? [];
+const canManage = () => me().access !== 'read' && managesTenant();
+
+/** @type {(row: Row) => string} */
+const reasonOf = ({ item }) => (item.overwritten ? 'Overwritten' : 'Deleted');
+
+/** @type {(row: Row, siblings: Api.Entry[]) => View} */
+function pathCell(row, siblings) {
+  const open = () =>
+    isFolder(row) ? openDialog(html`<${FolderDialog} item=${row.item} />`) : preview(savedEntry(row), siblings);
   return html`
-    <p>Permissions end with a delete. To restore them too, use <code>hay trash restore --grants</code> instead.</p>
-    <ul>
-      ${grants.map(({ to, permission, path }) => html`<li>${visible(`${to}: ${permission} of /${path}`)}</li>`)}
-    </ul>
+    <div class=${isFolder(row) ? 'entry folder' : 'entry'}>
+      <${Icon} name=${iconOf(row)} />
+      <div>
+        <button type="button" onClick=${open}><${Name} text=${pathOf(row)} wrap /></button>
+        <small class="entry-details">${reasonOf(row)} ${formatTime(row.item.trashed)} · ${formatBytes(row.size)}</small>
+        <small class="entry-details">${changedBy(row.item.actor)}</small>
+      </div>
+    </div>
   `;
-};
+}
 
-/** @type {(props: { item: Api.TrashItem }) => View} */
-const RestoreDialog = ({ item }) => {
-  const original = `/${item.path}`;
-  /** @type {(fields: Record<string, string>) => Promise<void>} */
-  const submit = async (fields) => {
-    const { files, skipped } = await restore(`/${item.address}`, fields);
-    const rest = skipped > 0 ? ` Left ${plural(skipped, 'entry', 'entries')} in the trash.` : '';
-    toast(`Restored ${plural(files, 'file')}.${rest}`);
-  };
-  return html`
-    <${Dialog} title=${html`Restore <${Name} text=${nameOf(original)} />`} submit="Restore" onSubmit=${submit}>
-      <${RestoreFields} original=${original} />
-      <${FormerGrants} item=${item} />
-    <//>
-  `;
-};
-
-/**
- * Removes one item, or else the whole trash of the tree at `root`.
- * @type {(props: { root: string, name: string, item?: Api.TrashItem }) => View}
- */
-const RemoveDialog = ({ root, name, item }) => {
-  const remove = async () => {
-    const query = { path: root };
-    const { files, bytes } = await (item
-      ? call('DELETE trash/{item}', { params: { item: item.id }, query })
-      : call('DELETE trash', { query }));
-    toast(`Deleted ${plural(files, 'file')} (${formatBytes(bytes)}).`);
-  };
-  const title = html`${item ? 'Delete' : 'Empty the trash of'} <${Name} text=${name} />`;
-  return html`
-    <${Dialog} title=${title} submit="Delete permanently" danger onSubmit=${remove}>
-      <p>${item ? 'This item is' : 'All items are'} removed from the trash. This cannot be undone.</p>
-    <//>
-  `;
-};
-
-/** @type {(root: string, item: Api.TrashItem) => View} */
-function actionsCell(root, item) {
-  const name = nameOf(item.path);
+/** @type {(root: string, row: Row, siblings: Api.Entry[]) => View} */
+function actionsCell(root, row, siblings) {
+  const { item, name } = row;
+  const restore = () => openDialog(html`<${RestoreItemDialog} item=${item} />`);
   const remove = () => openDialog(html`<${RemoveDialog} root=${root} name=${name} item=${item} />`);
   const items = [
-    canWrite() && { text: 'Restore', icon: 'undo-2', run: () => openDialog(html`<${RestoreDialog} item=${item} />`) },
-    { text: 'History', icon: 'clock', run: () => showHistory(`/${item.path}`) },
+    item.may_restore && { text: 'Restore', icon: 'undo-2', run: restore },
+    ...readItems(savedEntry(row), siblings),
+    { text: 'History', icon: 'clock', run: () => showHistory(pathOf(row)) },
     canManage() && { text: 'Delete permanently', icon: 'trash', run: remove, danger: true },
   ];
   return html`<${Menu} label="Actions for ${visible(name)}" items=${items} />`;
 }
 
-/** @type {(item: Api.TrashItem) => View} */
-function expiryCell({ expires }) {
+/** @type {(row: Row) => View} */
+function expiryCell({ item: { expires } }) {
   const leftMs = Date.parse(expires) - Date.now();
   return html`<span title=${formatTime(expires)}>${leftMs > 0 ? `In ${formatDuration(leftMs)}` : 'Now'}</span>`;
 }
 
-/** @type {import('../components/table.js').Column<Api.TrashItem>[]} */
-const COLUMNS = [
-  {
-    title: 'Original path',
-    cell: ({ path }) =>
-      html`<span class="line"
-        ><${Icon} name=${path.endsWith('/') ? 'folder' : 'file'} /><${Name} text=${`/${path}`} wrap
-      /></span>`,
-  },
-  { title: 'Reason', width: '7.5rem', cell: ({ overwritten }) => (overwritten ? 'Overwritten' : 'Deleted') },
-  { title: 'By', width: '14%', cell: ({ actor }) => changedBy(actor) },
-  { title: 'Time', width: '12rem', cell: ({ trashed }) => formatTime(trashed) },
+/** @type {import('../components/table.js').Column<Row>[]} */
+const DETAIL_COLUMNS = [
+  { title: 'Reason', width: '7.5rem', cell: reasonOf },
+  { title: 'By', width: '14%', cell: ({ item }) => changedBy(item.actor) },
+  { title: 'Time', width: '12rem', cell: ({ item }) => formatTime(item.trashed) },
   { title: 'Expires', width: '7rem', optional: true, cell: expiryCell },
-  { title: 'Files', kind: 'number', width: '5rem', optional: true, cell: ({ files }) => formatCount(files) },
-  { title: 'Size', kind: 'number', width: '6rem', cell: ({ bytes }) => formatBytes(bytes) },
+  { title: 'Files', kind: 'number', width: '5rem', optional: true, cell: ({ item }) => formatCount(item.files) },
+  { title: 'Size', kind: 'number', width: '6rem', cell: ({ size }) => formatBytes(size) },
 ];
+
+/** @type {(props: { root: string, selection: import('./files/selection.js').Selection }) => View} */
+const SelectionBar = ({ root, selection }) => {
+  const rows = /** @type {Row[]} */ (selection.entries);
+  /** @type {(dialog: unknown) => () => void} */
+  const show = (dialog) => () => openDialog(html`<${dialog} root=${root} ...${batchOf(selection)} />`);
+  return html`
+    <${SelectionFrame} selection=${selection}>
+      ${
+        rows.some(({ item }) => item.may_restore) &&
+        html`<${Button} small icon="undo-2" onClick=${show(RestoreSelectionDialog)}>Restore<//>`
+      }
+      ${canManage() && html`<${Button} small icon="trash" onClick=${show(RemoveSelectionDialog)}>Delete permanently<//>`}
+    <//>
+  `;
+};
 
 /** @type {() => View} */
 export const Trash = () => {
   const [name, picker] = useTenant();
   const root = name === me().tenant_name ? '/' : `/tenant:${name}/`;
   const period = useTrashPeriod(root).data;
+  const [{ search }, setParameters] = useParameters(NO_SEARCH);
+  const text = useSettled(search.trim());
   const pages = usePages(
-    (/** @type {string | undefined} */ after, signal) =>
-      call('GET trash', { query: { path: root, after, limit: PAGE_SIZE }, signal }),
-    [root],
+    (/** @type {import('./trash/items.js').Cursor | undefined} */ cursor, signal) =>
+      loadPage(root, text, cursor, signal),
+    [root, text],
   );
+  const rows = pages.data ?? [];
+  const selection = useSelection({
+    search: `${root} ${text}`,
+    page: rows,
+    loaded: pages.data,
+    part: pages.number,
+    // New items push the last ones to the next page.
+    covers: ({ id }) => !pages.next || Number(id) >= Number(rows.at(-1)?.id),
+  });
+  /** @type {(value: string) => void} */
+  const setSearch = (value) => setParameters({ search: value });
   const setPeriod = () => openDialog(html`<${TrashPeriodDialog} tenant=${{ name }} />`);
   const empty = () => openDialog(html`<${RemoveDialog} root=${root} name=${name} />`);
+  // During a search, the user could expect that only the matches are removed.
   const buttons = html`
     <${Button} icon="clock" onClick=${setPeriod}>Set period<//>
-    <${Button} icon="trash" disabled=${!pages.data?.length} onClick=${empty}>Empty trash<//>
+    <${Button} icon="trash" disabled=${rows.length === 0 || text !== ''} onClick=${empty}>Empty trash<//>
   `;
   const description = period
     ? `Deleted and overwritten files are kept for ${formatDuration(period * 1000)}, and count against the quota.`
     : 'Deleted and overwritten files that can be restored.';
+  const siblings = rows.map(savedEntry);
   const list = pagedTable(pages, {
     label: 'Trash',
-    key: ({ id }) => id,
-    empty: html`<${Empty} icon="trash" title="The trash is empty" />`,
+    key: ({ item }) => item.id,
+    compact: true,
+    empty: text
+      ? html`<${Empty} icon="search" title="No matching paths">The search does not look inside deleted folders.<//>`
+      : html`<${Empty} icon="trash" title="The trash is empty" />`,
     columns: [
-      ...COLUMNS,
-      { title: 'Actions', width: '3.75rem', kind: 'actions', cell: (item) => actionsCell(root, item) },
+      selection.column,
+      { title: 'Original path', cell: (row) => pathCell(row, siblings) },
+      ...DETAIL_COLUMNS,
+      { title: 'Actions', width: '3.75rem', kind: 'actions', cell: (row) => actionsCell(root, row, siblings) },
     ],
   });
   return html`
@@ -154,7 +158,13 @@ export const Trash = () => {
           quota.<//
         >`
       }
-      <div class="corner-actions trash"><${Card} flush>${list}<//></div>
+      <div class="files trash">
+        <${Card} flush>
+          <div class="toolbar"><${SearchBox} value=${search} onChange=${setSearch} /></div>
+          ${list}
+        <//>
+        ${selection.entries.length > 0 && html`<${SelectionBar} root=${root} selection=${selection} />`}
+      </div>
     <//>
   `;
 };

@@ -9,6 +9,7 @@ import { html, useLayoutEffect, useRef, useState, useStore } from '../lib/preact
 import { refresh } from '../lib/query.js';
 import { session } from '../lib/session.js';
 import { batched, control, queue, settings, uploads } from '../lib/upload-queue.js';
+import { confirmReplace } from './files/recovery.js';
 
 /** @typedef {import('../lib/upload-queue.js').Upload} Upload */
 /** @typedef {import('../lib/upload-queue.js').UploadState} UploadState */
@@ -73,6 +74,18 @@ function statusOf({ state, problem, sentBytes, path, file: { size } }) {
   return state === 'skipped' ? 'Skipped' : `Waiting · ${formatBytes(size)}`;
 }
 
+/**
+ * Like `control`, but asks before it replaces files that are not kept.
+ * @type {typeof control}
+ */
+function act(action, chosen) {
+  if (action !== 'replace') return control(action, chosen);
+  const paths = chosen.map(({ existingPath }) => existingPath);
+  // The user may have skipped a file while the server was asked.
+  const undecided = () => chosen.filter(({ state }) => state === 'conflict');
+  confirmReplace(paths, async () => control(action, undecided()));
+}
+
 /** @type {(upload: Upload) => View} */
 const row = (upload) => {
   const { path, state, problem, sentBytes, file } = upload;
@@ -83,7 +96,7 @@ const row = (upload) => {
     /** @type {(event: MouseEvent) => void} */
     const onClick = ({ detail }) => {
       // The rows move after the first click of a double click, so the second would replace another file.
-      if (action !== 'replace' || detail < 2) control(action, [upload]);
+      if (action !== 'replace' || detail < 2) act(action, [upload]);
     };
     const props = { kind: icon && 'quiet', icon, label: `${text} ${name}`, onClick };
     return html`<${Button} small ...${props}>${!icon && text}<//>`;
@@ -167,7 +180,7 @@ const Panel = ({ all }) => {
     html`<div class="upload-bulk">
       <span>${text}</span>
       ${actions.map(
-        ([action, verb]) => html`<${Button} small onClick=${() => control(action, chosen)}>${verb} all<//>`,
+        ([action, verb]) => html`<${Button} small onClick=${() => act(action, chosen)}>${verb} all<//>`,
       )}
     </div>`;
   // A button often disappears with the state that it changes, and the keyboard focus would be lost.

@@ -1,6 +1,6 @@
 // The dialogs that rotate, disable, enable and revoke a key.
 
-import { Field, Name, Notice } from '../../components/basics.js';
+import { Field, Irreversible, Name, Notice } from '../../components/basics.js';
 import { Dialog, openDialog } from '../../components/dialog.js';
 import { toast } from '../../components/toasts.js';
 import { ApiError, call } from '../../lib/api.js';
@@ -75,7 +75,7 @@ export const RevokeKeyDialog = ({ tenant, item }) => {
   };
   return html`
     <${Dialog} title=${html`Revoke <${Name} text=${item.name} />`} submit="Revoke key" danger onSubmit=${revoke}>
-      <p>Programs and people that use this key lose access immediately. This cannot be undone.</p>
+      <${Irreversible}>Programs and people that use this key lose access immediately.<//>
       ${
         isOwn(item) &&
         html`<${Notice} tone="warn">This is one of your keys. You cannot revoke the one you are signed in with.<//>`

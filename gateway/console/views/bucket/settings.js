@@ -13,7 +13,7 @@ import { Section, element, field, opener, save, textOf, useSetting } from './set
 const VERSIONING = {
   '': 'Off. A write replaces the file.',
   Enabled: 'On. Overwritten and deleted files are kept as versions.',
-  Suspended: 'Suspended. Existing versions are kept, but no new ones.',
+  Suspended: 'Suspended. Only the versions that were written while it was on are safe from the next write.',
 };
 
 /** @type {Record<string, string>} */
@@ -29,7 +29,11 @@ const VersioningDialog = ({ bucket, isOn }) => {
   const submit = () => save({ bucket, setting: 'versioning' }, element('VersioningConfiguration', status));
   return isOn
     ? html`<${Dialog} title="Suspend versioning" submit="Stop keeping versions" danger onSubmit=${submit}>
-        <p>Existing versions stay. What is written from now on is replaced by the next write or delete.</p>
+        <p>The versions that were written while versioning was on stay.</p>
+        <${Notice} tone="warn"
+          >The next write or delete of a file removes its content from before versioning was turned on, and anything
+          written while it is suspended. The file's Versions mark this as "Replaced next".<//
+        >
       <//>`
     : html`<${Dialog} title="Turn on versioning" submit="Keep versions" onSubmit=${submit}>
         <p>Versions count against the quota. A lifecycle rule can delete old ones.</p>

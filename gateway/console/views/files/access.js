@@ -3,9 +3,10 @@
 import { call } from '../../lib/api.js';
 import { pathOf } from '../../lib/paths.js';
 import { useQuery } from '../../lib/query.js';
-import { me } from '../../lib/session.js';
+import { managesTenant, me } from '../../lib/session.js';
+import { loadTraits } from '../../lib/traits.js';
+import { useSharedItems } from '../share/shared-items.js';
 import { stat } from './entries.js';
-import { loadTraits } from './traits.js';
 
 /** @typedef {import('./columns.js').Access & { traits?: import('./traits.js').Traits }} EntryAccess */
 
@@ -34,6 +35,23 @@ export async function loadAccess(path, signal) {
   const target = folder.target ? `/${folder.target}` : undefined;
   const canWrite = await canChangeAs('editor', target ?? path, signal);
   return { canWrite, canRemove: canWrite && !target, target };
+}
+
+/**
+ * Returns a folder that can take a copy of an entry, unless the caller can write to none.
+ * @param {string} path The open folder.
+ * @param {import('./columns.js').Access} [access] The access to it, once that is known.
+ * @returns {string | undefined}
+ */
+export function useCopyFolder(path, access) {
+  const hasWriteKey = me().access !== 'read';
+  const shared = useSharedItems('namespace,grant', hasWriteKey && !managesTenant() && access?.canWrite === false);
+  if (!hasWriteKey) return undefined;
+  if (managesTenant()) return '/';
+  if (access?.canWrite) return path;
+  const writable = shared.data?.find(({ type, permission }) => type === 'directory' && permission !== 'viewer');
+  // The rest of an unfinished search may have such a folder.
+  return writable?.path ?? (shared.searchFurther && '/');
 }
 
 /**

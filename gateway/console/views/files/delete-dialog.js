@@ -6,9 +6,8 @@ import { toast } from '../../components/toasts.js';
 import { call } from '../../lib/api.js';
 import { pathOf } from '../../lib/paths.js';
 import { html } from '../../lib/preact.js';
-import { useQuery } from '../../lib/query.js';
 import { BatchDialog } from './batch-dialog.js';
-import { describeRecovery } from './recovery.js';
+import { RecoveryNotice } from './recovery.js';
 
 /**
  * A link's path has no final slash, so the request deletes the link and not its destination.
@@ -42,9 +41,11 @@ const DELETE = { verb: 'Delete', done: 'Deleted', apply: remove, danger: true };
 export const DeleteDialog = (batch) => {
   const { entries, onDone } = batch;
   const paths = entries.filter(({ type }) => type !== 'symlink').map(pathOf);
-  const { data, error } = useQuery((signal) => describeRecovery(paths, signal), []);
-  const recovery = data ?? [error ? 'You may not be able to undo this.' : 'Checking whether this can be undone…'];
-  const explanation = html`<p>${[consequences(entries), ...recovery].join(' ')}</p>`;
+  const effect = consequences(entries);
+  const explanation = [
+    effect && html`<p>${effect}</p>`,
+    paths.length > 0 && html`<${RecoveryNotice} change="delete" paths=${paths} />`,
+  ];
   if (entries.length > 1) return html`<${BatchDialog} ...${batch} action=${DELETE}>${explanation}<//>`;
   const [only] = entries;
   const isLink = only.type === 'symlink';

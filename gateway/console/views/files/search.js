@@ -29,7 +29,7 @@ const ROUND_MATCHES = 1000;
  * Removes the differences that the server ignores.
  * @type {(name: string) => string}
  */
-const fold = (name) =>
+export const fold = (name) =>
   name
     .normalize('NFD')
     .toLowerCase()

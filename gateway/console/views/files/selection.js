@@ -117,33 +117,52 @@ function useCanRemove(entries, folder, access) {
   return Boolean((root === folder ? access : data)?.canRemove) && !hasFixedEntry;
 }
 
-/** @type {(props: { selection: Selection, folder: string, access: import('./columns.js').Access }) => View} */
-export const SelectionBar = ({ selection: { entries, isOnPage, deselect }, folder, access }) => {
-  const canRemove = useCanRemove(entries, folder, access);
-  /** @type {(some: Api.Entry[]) => number} */
-  const countElsewhere = (some) => some.filter((entry) => !isOnPage(entry)).length;
-  /** @type {(dialog: unknown, covered: Api.Entry[]) => void} */
-  const show = (dialog, covered) =>
-    openDialog(html`<${dialog} entries=${covered} elsewhere=${countElsewhere(covered)} onDone=${deselect} />`);
-  const save = () => (entries.length === 1 ? download(contentPath(entries[0])) : show(DownloadDialog, entries));
-  const elsewhere = countElsewhere(entries);
+/**
+ * The properties with which a `BatchDialog` acts on some of the selected entries.
+ * @type {(selection: Selection, entries?: Api.Entry[]) => Required<import('./batch-dialog.js').Batch>}
+ */
+export const batchOf = (selection, entries = selection.entries) => ({
+  entries,
+  elsewhere: entries.filter((entry) => !selection.isOnPage(entry)).length,
+  onDone: selection.deselect,
+});
+
+/**
+ * The bar that counts and clears a selection. The children are its actions.
+ * @type {(props: { selection: Selection, children: View }) => View}
+ */
+export const SelectionFrame = ({ selection, children }) => {
+  const { entries, elsewhere } = batchOf(selection);
+  const clear = () => selection.deselect(entries);
   return html`
     <div class="selection-bar" role="group" aria-label="Selection">
       <div class="line">
-        <${Button} kind="quiet" small icon="x" label="Clear the selection" onClick=${() => deselect(entries)} />
+        <${Button} kind="quiet" small icon="x" label="Clear the selection" onClick=${clear} />
         <span role="status">
           <strong>${formatCount(entries.length)} selected</strong>
           ${elsewhere > 0 && html`<span class="muted">, ${formatCount(elsewhere)} on other pages</span>`}
         </span>
       </div>
-      <div class="line">
-        <${Button} small icon="download" onClick=${save}>Download<//>
-        ${
-          canRemove &&
-          html`<${Button} small icon="arrow-right" onClick=${() => show(MoveDialog, outermost(entries))}>Move<//>
-            <${Button} small icon="trash" onClick=${() => show(DeleteDialog, outermost(entries))}>Delete<//>`
-        }
-      </div>
+      <div class="line">${children}</div>
     </div>
+  `;
+};
+
+/** @type {(props: { selection: Selection, folder: string, access: import('./columns.js').Access }) => View} */
+export const SelectionBar = ({ selection, folder, access }) => {
+  const { entries } = selection;
+  const canRemove = useCanRemove(entries, folder, access);
+  /** @type {(dialog: unknown, covered: Api.Entry[]) => void} */
+  const show = (dialog, covered) => openDialog(html`<${dialog} ...${batchOf(selection, covered)} />`);
+  const save = () => (entries.length === 1 ? download(contentPath(entries[0])) : show(DownloadDialog, entries));
+  return html`
+    <${SelectionFrame} selection=${selection}>
+      <${Button} small icon="download" onClick=${save}>Download<//>
+      ${
+        canRemove &&
+        html`<${Button} small icon="arrow-right" onClick=${() => show(MoveDialog, outermost(entries))}>Move<//>
+          <${Button} small icon="trash" onClick=${() => show(DeleteDialog, outermost(entries))}>Delete<//>`
+      }
+    <//>
   `;
 };

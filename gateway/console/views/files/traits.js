@@ -2,35 +2,15 @@
 
 import { Badge, Button } from '../../components/basics.js';
 import { openDialog } from '../../components/dialog.js';
-import { call } from '../../lib/api.js';
 import { nameOf, pathOf } from '../../lib/paths.js';
 import { html } from '../../lib/preact.js';
 import { useQuery } from '../../lib/query.js';
+import { loadTraits } from '../../lib/traits.js';
 import { BucketSettings } from '../bucket/settings.js';
 import { DeletedFiles, Versions } from './versions.js';
 
-/** The server's limit for one request. */
-const PATHS_MAX = 200;
-
-/** @typedef {Api.Traits & { path: string }} Traits The path passes through no link. */
+/** @typedef {import('../../lib/traits.js').Traits} Traits */
 /** @typedef {(path: string) => Traits | undefined} TraitsOf */
-
-/**
- * Loads the traits of a path, followed by those of some paths relative to it.
- * @param {string} path
- * @param {string[]} below
- * @param {AbortSignal} signal
- * @returns {Promise<Traits[]>}
- */
-export async function loadTraits(path, below, signal) {
-  /** @type {Api.Traits[]} */
-  const found = [];
-  for (let at = 0; at === 0 || at < below.length; at += PATHS_MAX) {
-    const { traits } = await call('POST traits', { body: { path, below: below.slice(at, at + PATHS_MAX) }, signal });
-    found.push(...traits.slice(at === 0 ? 0 : 1));
-  }
-  return ['', ...below].map((rest, index) => ({ ...found[index], path: path + rest }));
-}
 
 /**
  * Loads the traits of a path and of entries below it. The page works without them.

@@ -10,8 +10,9 @@ import { download } from '../../lib/download.js';
 import { formatBytes, formatExactTime, formatTime, visible } from '../../lib/format.js';
 import { nameOf, parentOf } from '../../lib/paths.js';
 import { html, useState } from '../../lib/preact.js';
-import { refresh, usePages, useQuery } from '../../lib/query.js';
+import { refresh, usePages } from '../../lib/query.js';
 import { AccessRow } from '../share/parts.js';
+import { confirmReplace } from './recovery.js';
 
 const PAGE_ITEMS = 50;
 
@@ -19,10 +20,6 @@ const PAGE_ITEMS = 50;
 export const Versions = ({ path, canWrite }) => {
   const close = useClose();
   const [state, setState] = useState({ isBusy: false, error: '' });
-  const versioning = useQuery((signal) => call('POST traits', { body: { path }, signal }), [path]).data?.traits[0]
-    .versioning;
-  // A restore is offered only once its effect can be stated.
-  const canRestore = canWrite && versioning;
   const pages = usePages(
     async (/** @type {string | undefined} */ after, signal) => {
       const query = { after, limit: PAGE_ITEMS };
@@ -32,33 +29,40 @@ export const Versions = ({ path, canWrite }) => {
     [path],
   );
   /** @type {(from: string, time: string) => Promise<void>} */
-  const restore = async (from, time) => {
+  const replaceWith = async (from, time) => {
+    const { files } = await call('POST restore', { body: { from, existing: 'replace' } });
+    if (files === 0) throw new Error('Another entry is in the way. Download the version instead.');
+    toast(`Restored "${nameOf(path)}" as it was on ${time}.`);
+    close();
+  };
+  /** @type {(from: string, time: string, isReplacedNext?: boolean) => Promise<void>} */
+  const restore = async (from, time, isReplacedNext) => {
     if (state.isBusy) return;
     setState({ isBusy: true, error: '' });
+    const replace = () => replaceWith(from, time);
     try {
-      const { files } = await call('POST restore', { body: { from, existing: 'replace' } });
-      if (files === 0) throw new Error('Another entry is in the way. Download the version instead.');
-      toast(`Restored "${nameOf(path)}" as it was on ${time}.`);
-      close();
+      // A version that replaces itself loses nothing.
+      await (isReplacedNext ? replace() : confirmReplace([path], replace));
+      setState({ isBusy: false, error: '' });
     } catch (error) {
       setState({ isBusy: false, error: messageOf(error) });
     }
     refresh();
   };
   /** @type {(version: Api.FileVersion, index: number) => View} */
-  const row = ({ id, address, latest, size, modified }, index) => {
+  const row = ({ id, address, latest, replaced_next: isReplacedNext, size, modified }, index) => {
     const [time, label] = [formatExactTime(modified), `version ${index + 1}`];
-    const details = [
-      address ? formatBytes(size) : 'Deleted',
-      id === 'null' && versioning === 'suspended' && 'Unversioned',
-    ];
+    const details = [address ? formatBytes(size) : 'Deleted'];
     return html`<${AccessRow} key=${id} icon=${address ? 'file' : 'trash'} name=${time} details=${details}>
+      ${address && isReplacedNext && html`<${Badge} tone="warn">Replaced next<//>`}
       ${latest && html`<${Badge} tone=${address ? 'good' : 'neutral'}>Current<//>`}
       ${
         address &&
         !latest &&
-        canRestore &&
-        html`<${Button} small label="Restore ${label}" onClick=${() => restore(address, time)}>Restore<//>`
+        canWrite &&
+        html`<${Button} small label="Restore ${label}" onClick=${() => restore(address, time, isReplacedNext)}
+          >Restore<//
+        >`
       }
       ${
         address &&
@@ -69,12 +73,10 @@ export const Versions = ({ path, canWrite }) => {
   return html`
     <${Dialog} title=${html`Versions of <${Name} text=${nameOf(path)} />`}>
       ${
-        canRestore &&
-        (versioning === 'suspended'
-          ? html`<${Notice} tone="warn"
-              >Versioning is suspended, so restoring overwrites any version marked Unversioned.<//
-            >`
-          : html`<p class="muted">Restoring adds a new version and keeps all others.</p>`)
+        pages.data?.some((version) => version.address && version.replaced_next) &&
+        html`<${Notice} tone="warn"
+          >Versioning is suspended, so the next write, restore or delete removes the version marked "Replaced next".<//
+        >`
       }
       ${state.error && html`<${Notice} tone="bad"><${Name} text=${state.error} wrap /><//>`}
       <div>

@@ -1,6 +1,6 @@
 // The dialogs that add and delete users and groups, and change a user's role or state.
 
-import { Field, Name, Notice } from '../../components/basics.js';
+import { Field, Irreversible, Name, Notice } from '../../components/basics.js';
 import { Dialog, openDialog } from '../../components/dialog.js';
 import { toast } from '../../components/toasts.js';
 import { call } from '../../lib/api.js';
@@ -124,7 +124,7 @@ export const DeleteDialog = ({ who: { tenant, kind, name } }) => {
   };
   return html`
     <${Dialog} title=${html`Delete <${Name} text=${name} />`} submit="Delete ${kind}" danger onSubmit=${remove}>
-      <p>${CONSEQUENCES[kind]} This cannot be undone.</p>
+      <${Irreversible}>${CONSEQUENCES[kind]}<//>
     <//>
   `;
 };

@@ -1,6 +1,6 @@
 // Creating a shared namespace, and managing its members.
 
-import { Badge, Field, Name, Notice } from '../../components/basics.js';
+import { Badge, Field, Irreversible, Name, Notice } from '../../components/basics.js';
 import { Dialog } from '../../components/dialog.js';
 import { loaded } from '../../components/states.js';
 import { toast } from '../../components/toasts.js';
@@ -103,7 +103,7 @@ export const DeleteNamespaceDialog = ({ namespace }) => html`
     submit="Delete namespace"
     onSubmit=${() => call('DELETE namespaces/{name}', { params: { name: namespace.name } })}
   >
-    <p>All members lose access immediately, and all files in the namespace are deleted. This cannot be undone.</p>
+    <${Irreversible}>All members lose access immediately, and all files in the namespace are deleted.<//>
   <//>
 `;
 
