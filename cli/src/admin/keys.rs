@@ -64,7 +64,14 @@ impl NewKeyFlags {
     fn request(self) -> api::CreateKeyRequest {
         let Self { tenant, name, user, read_only, expires, policy: _ } = self;
         let access = if read_only { api::Access::Read } else { api::Access::Write };
-        api::CreateKeyRequest { tenant: Some(tenant), name, access, user, expires_at: expires }
+        api::CreateKeyRequest {
+            tenant: Some(tenant),
+            name,
+            access,
+            user,
+            expires_at: expires,
+            create_user: false,
+        }
     }
 }
 
@@ -323,7 +330,7 @@ async fn create(
 
 fn import_request(key: &NewKeyFlags, file: &Path) -> Result<api::ImportKeyRequest, CommandError> {
     let AccessKey { id: access_key_id, secret: secret_access_key } = read_key(file)?;
-    let api::CreateKeyRequest { tenant, name, access, user, expires_at } = key.clone().request();
+    let api::CreateKeyRequest { tenant, name, access, user, expires_at, .. } = key.clone().request();
     Ok(api::ImportKeyRequest { tenant, name, access, user, expires_at, access_key_id, secret_access_key })
 }
 

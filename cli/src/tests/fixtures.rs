@@ -45,6 +45,7 @@ mod s3;
 mod safeguards;
 mod undo;
 mod upload_links;
+mod users_with_keys;
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -116,8 +116,14 @@ impl Tenant {
         self.revoke(&earlier).await?;
         self.record.keys = vec![name.clone()];
         let tenant = Some(self.name.clone());
-        let request =
-            api::CreateKeyRequest { tenant, name, access: api::Access::Write, user: None, expires_at: None };
+        let request = api::CreateKeyRequest {
+            tenant,
+            name,
+            access: api::Access::Write,
+            user: None,
+            expires_at: None,
+            create_user: false,
+        };
         let key = self.client.create_key(&request).await?;
         Ok(KeyPair { id: key.access_key_id, secret: key.token })
     }

@@ -49,6 +49,9 @@ pub struct CreateKeyRequest {
     /// A date or an RFC 3339 timestamp. Default: the key never expires.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<String>,
+    /// Also creates `user`, as a member. If either name is taken, neither the user nor the key is created.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub create_user: bool,
 }
 
 /// Creates a key with an existing S3 access key ID and secret.

@@ -113,6 +113,8 @@ pub enum Change {
     SetProvisioner { tenant: TenantId, provisioner: Option<TenantId> },
     /// Sets or removes a tenant's weight in tiering decisions.
     SetWeight { tenant: TenantId, weight: Option<u32> },
+    /// Creates the member `key.user`, with the id `key.principal`, and its key. A refusal creates neither.
+    MakeUserWithKey { key: NewKey, policy: Option<Box<KeyPolicy>> },
 }
 
 /// What the filer must know of a [`Change`] without applying it.
@@ -146,9 +148,10 @@ impl Change {
             | Self::ResumeTenant { .. }
             | Self::RenameTenant { .. } => ChangeEffect { grows: false, reply: Tenant },
             Self::CreateKey { .. } => ChangeEffect { grows: true, reply: Principal },
-            Self::MakeKey(_) | Self::MakeKeyWithPolicy { .. } | Self::ImportKey { .. } => {
-                ChangeEffect { grows: true, reply: Secret }
-            }
+            Self::MakeKey(_)
+            | Self::MakeKeyWithPolicy { .. }
+            | Self::MakeUserWithKey { .. }
+            | Self::ImportKey { .. } => ChangeEffect { grows: true, reply: Secret },
             // A leaked secret must be replaceable even on a full disk.
             Self::RotateKey { .. } | Self::ReplaceSecret { .. } => {
                 ChangeEffect { grows: false, reply: Secret }
@@ -273,6 +276,9 @@ pub struct Tenant {
     /// When the tenant was suspended, if it is.
     pub suspended_ms: Option<u64>,
     pub provisioning: Option<Provisioning>,
+    /// The active mounts, which `usage` counts as files.
+    #[serde(default)]
+    pub mounts: u64,
 }
 
 /// A tenant's relation to provisioners. A provisioner cannot belong to another, so the role never spreads.

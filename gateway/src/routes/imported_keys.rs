@@ -44,7 +44,7 @@ async fn import(
         request;
     let imported = AccessKey { id: access_key_id.clone(), secret: secret_access_key };
     let secret = encrypt_imported(&imported, &app.deps.key, app.deps.random.as_ref())?;
-    let request = api::CreateKeyRequest { tenant, name, access, user, expires_at };
+    let request = api::CreateKeyRequest { tenant, name, access, user, expires_at, create_user: false };
     let key = new_key(app, &caller, &identity, &request, secret).await?;
     let fingerprint = key_fingerprint(Fingerprint::new("import key"), &key, policy.as_deref())
         .with(&key.secret.token.0)

@@ -143,12 +143,14 @@ async fn create(
     let policy = policy.map(parse_policy).transpose()?;
     let (token_text, secret) = generate_secret(app);
     let key = new_key(app, &caller, &identity, &request, secret).await?;
-    let api::CreateKeyRequest { name, access, user, .. } = request;
+    let api::CreateKeyRequest { name, access, user, create_user, .. } = request;
     let NewKey { tenant, principal, ends_ms, secret: NewSecret { id, .. }, .. } = key;
-    let fingerprint = key_fingerprint(Fingerprint::new("create key"), &key, policy.as_deref()).finish();
+    let operation = Fingerprint::new(if create_user { "create user and key" } else { "create key" });
+    let fingerprint = key_fingerprint(operation, &key, policy.as_deref()).finish();
     let idempotency_key = call.idempotency(fingerprint);
     tracing::info!(by = %identity.principal.id, %tenant, name, read_only = access == api::Access::Read, "key creation requested");
     let change = match policy {
+        policy if create_user => Change::MakeUserWithKey { key, policy },
         Some(policy) => Change::MakeKeyWithPolicy { key, access_key_id: None, policy },
         None => Change::MakeKey(key),
     };

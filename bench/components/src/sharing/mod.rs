@@ -126,6 +126,7 @@ impl SharingBench<'_> {
             access: api::Access::Write,
             user: user.map(str::to_owned),
             expires_at: None,
+            create_user: false,
         };
         Ok(Token::new(&self.context.client.create_key(&request).await?.token))
     }

@@ -13,8 +13,10 @@ pub const TTL: Parameter =
         .with_default(ISSUED_TOKEN_TTL_S_DEFAULT);
 
 pub static WHOAMI: Endpoint<(), Whoami> =
-    Endpoint::get("/api/nfs/whoami", "whoami", AccessLevel::Authenticated)
-        .summary("Returns the caller's identity.");
+    Endpoint::get("/api/nfs/whoami", "whoami", AccessLevel::Authenticated).summary(
+        "Returns the caller's identity. It needs no permission, so a 403 means that the token is blocked. \
+         The message gives the reason, such as a suspended tenant or a disabled user.",
+    );
 
 pub static GET_USAGE: Endpoint<(), TenantUsage> =
     Endpoint::get("/api/nfs/usage", "getUsage", AccessLevel::Tenant)

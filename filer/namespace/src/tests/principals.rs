@@ -29,8 +29,8 @@ use crate::features::tenants::query::{TenantSelector, tenant_keys, tenants};
 use crate::model::audit_suite::verified as verified_audit_log;
 use crate::model::multi_tenant::{MultiTenant, share_of, tenant_id, token as tenant_token};
 use crate::model::principal_suite::{
-    add, check_principals, create, create_user_key, delete_principal, group, permit, principal_id, remove,
-    set_role, user, user_token,
+    add, check_principals, create, create_user_key, delete_principal, group, key, permit, principal_id,
+    remove, set_role, user, user_token,
 };
 use crate::rows::Batch;
 use crate::schema::grants;
@@ -232,6 +232,34 @@ fn principal_changes_are_audited() {
         (AuditAction::DeleteUser, "ann"),
     ];
     assert_eq!(results, expected);
+}
+
+#[test]
+fn user_and_key_are_created_together_or_not_at_all() {
+    let mut rows = MemoryRows::new();
+    let mut driver = with_manager(&mut rows);
+    let create_both = |key_number, user| Change::MakeUserWithKey {
+        key: key(key_number, user, Access::Write),
+        policy: None,
+    };
+    for (caller, change, code) in [
+        // The name of the manager's key is taken, and so is the manager's own.
+        (user_token(2), create_both(2, Some("ann")), ErrorCode::AlreadyExists),
+        (user_token(2), create_both(1, Some("eve")), ErrorCode::AlreadyExists),
+        (user_token(2), create_both(1, None), ErrorCode::InvalidArgument),
+        (tenant_token(2), create_both(1, Some("ann")), ErrorCode::Forbidden),
+    ] {
+        assert_eq!(driver.change_principals(caller, change), Err(code));
+    }
+    driver.change_principals(user_token(2), create_both(1, Some("ann"))).unwrap();
+    let by_member = driver.change_principals(user_token(1), create_both(3, Some("bob")));
+    assert_eq!(by_member, Err(ErrorCode::Forbidden));
+
+    let log = verified_audit_log(&rows, 0);
+    let records = log[&Chain { tenant: tenant_id(1), stream: Stream::Permissions }].as_ref().unwrap();
+    let results: Vec<_> =
+        records.iter().map(|record| (record.event.action, &*record.event.object)).skip(2).collect();
+    assert_eq!(results, [(AuditAction::CreateUser, "ann"), (AuditAction::CreateKey, "token 1")]);
 }
 
 /// Arbitrarily nested groups, checked against a naive transitive closure.

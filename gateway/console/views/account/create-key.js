@@ -23,12 +23,13 @@ export const CreateKeyDialog = ({ tenant, who }) => {
 
   /** @type {(fields: Record<string, string>) => Promise<void>} */
   const create = async (fields) => {
-    const user = isNew ? await call('POST users', { body: { tenant, name: text.trim() } }) : known;
+    const user = isNew ? { name: text.trim(), role: 'member' } : known;
     const issued = await call('POST keys', {
       body: {
         tenant,
         name: fields.name.trim(),
         user: user?.name ?? (text || null),
+        create_user: isNew,
         access: fields.access === 'read' ? 'read' : 'write',
         expires_at: expiryOf(fields),
       },

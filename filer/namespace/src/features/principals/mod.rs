@@ -47,6 +47,7 @@ pub(crate) fn authorize_change(rows: &dyn Rows, auth: &TokenRow, change: &Change
     }
     match change {
         Change::Principals { tenant, .. } if auth.manages(*tenant) => return Ok(()),
+        Change::MakeUserWithKey { key, .. } if auth.manages(key.tenant) => return Ok(()),
         Change::Declare(request) if declarations::may_declare(auth, request) => return require_write(auth),
         // The caller is already known to act for its tenant. The change itself checks what that
         // tenant may do.

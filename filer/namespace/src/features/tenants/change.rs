@@ -2,6 +2,7 @@
 //! audit event.
 
 use hay_common::audit::{Action, CLUSTER, Chain, Event, Stream};
+use hay_common::error::ErrorCode;
 use hay_common::ids::TenantId;
 use hay_metadata::keys::{Access, NewKey};
 use hay_metadata::namespaces::{ChangeNamespace, NamespaceOp, NewMember};
@@ -19,7 +20,7 @@ use crate::contents::{chunking, distinct, encryption};
 use crate::features::leases::holders::end_revoked;
 use crate::features::{charging, directory_quotas, events, principals, public_links, shared_namespaces};
 use crate::limits::AUDIT_PERMISSIONS_KEPT_MAX;
-use crate::rows::{OpResult, RowsError};
+use crate::rows::{OpResult, RowsError, refuse};
 use crate::schema::keys;
 use crate::schema::shared_namespaces::{SharedNamespaceRow, member as member_key, namespace_key};
 use crate::schema::values::{Answer, KeyRow, TenantRow, TokenRow};
@@ -92,6 +93,10 @@ fn apply(
             Some(id) => imported::import_key(context, key, id, Some(policy)),
             None => secrets::create_rotatable(context, key, Some(policy)),
         },
+        Change::MakeUserWithKey { key, policy } => {
+            create_holder(context, token, auth, key)?;
+            secrets::create_rotatable(context, key, policy.as_deref())
+        }
         Change::SetDirectoryQuota { tenant, path, limit_bytes } => {
             directory_quotas::set(context, auth, *tenant, path, *limit_bytes)
         }
@@ -141,6 +146,21 @@ fn apply(
     }
 }
 
+/// Creates the user of a new key. That is authorised and audited as a change of its own.
+fn create_holder(
+    context: &mut Context<'_, '_>,
+    token: &TokenHash,
+    auth: &TokenRow,
+    key: &NewKey,
+) -> OpResult<Answer> {
+    let Some(name) = key.user.clone() else {
+        return refuse(ErrorCode::InvalidArgument, "the new user has no name; set `user`");
+    };
+    let create = PrincipalChange::Create { id: key.principal, name, kind: PrincipalKind::User(Role::Member) };
+    let change = Change::Principals { tenant: key.tenant, change: create };
+    administer(context, token, auth, &Administer { change, idempotency: None })
+}
+
 /// Returns the event for an administrative change made by `auth`. Call this before applying the change, which
 /// may delete rows that the event names.
 fn change_event(
@@ -177,7 +197,10 @@ fn change_event(
             let detail = format!("principal {principal} may {}", describe_access(*access));
             (tenant, Event { detail, ..new_event(Action::CreateKey, name.clone()) })
         }
-        Change::MakeKey(key) | Change::ImportKey { key, .. } | Change::MakeKeyWithPolicy { key, .. } => {
+        Change::MakeKey(key)
+        | Change::ImportKey { key, .. }
+        | Change::MakeKeyWithPolicy { key, .. }
+        | Change::MakeUserWithKey { key, .. } => {
             let NewKey { tenant, name, user, principal, access, secret, .. } = key;
             let id = if let Change::ImportKey { access_key_id, .. }
             | Change::MakeKeyWithPolicy { access_key_id: Some(access_key_id), .. } = change
@@ -192,7 +215,9 @@ fn change_event(
                 None => format!("principal {principal}"),
             };
             let mut detail = format!("{holder} may {}, access key {id}", describe_access(*access));
-            if let Change::MakeKeyWithPolicy { policy, .. } = change {
+            if let Change::MakeKeyWithPolicy { policy, .. }
+            | Change::MakeUserWithKey { policy: Some(policy), .. } = change
+            {
                 detail = format!("{detail}, policy {}", audit::describe_policy(&policy.text));
             }
             (tenant, Event { detail, ..new_event(Action::CreateKey, name.clone()) })

@@ -58,6 +58,8 @@ fn key_policies() {
         secret,
         ends_ms: None,
     };
+    let with_user = Change::MakeUserWithKey { key: key.clone(), policy: None };
+    assert_eq!(encoded(&with_user), format!("1e{}00", encoded(&key)));
     let expected = format!("18{}010162016300", encoded(&key));
     let policy = Box::new(KeyPolicy { text: "c".into(), policy: SessionPolicy(Vec::new()) });
     assert_eq!(
