@@ -1,11 +1,14 @@
 // The client of the public HTTP API. The type checker derives `Api` from docs/openapi.json.
 
+import { sentenceOf } from './format.js';
+import { probe } from './probe.js';
 import { credentialsOf, endSession, isRotating, session, signOutReason } from './session.js';
 import { BASE } from './storage.js';
 import { Store } from './store.js';
 import { announceSignOut, updateCredentials, withLatestTicket } from './tabs.js';
+import { reword } from './wording.js';
 
-/** A read whose headers take longer than this counts as a lost connection. */
+/** A read whose headers take longer than this is given up. */
 const READ_TIMEOUT_MS = 30_000;
 
 /** The token for routes that need none. */
@@ -48,6 +51,7 @@ export const PROXY_TIME_LIMIT = new ApiError(
   'proxy_limit',
   'A proxy ended the upload. Its timeout may be too short (nginx: proxy_read_timeout; Traefik: readTimeout).',
 );
+const TIMED_OUT = new ApiError(504, 'deadline_exceeded', 'The server is running, but did not answer in time.');
 const SIGNED_OUT = new ApiError(401, 'unauthenticated', 'You have signed out.');
 
 /**
@@ -211,16 +215,32 @@ export async function send(route, options = {}) {
   const init = { method, headers, body: isFile ? body : JSON.stringify(body), signal: signals };
   const response = await fetch(url, { ...init, cache: 'no-store' }).catch(() => null);
   clearTimeout(timer);
+  // Without a quorum, a gateway holds requests for longer than the time limit.
+  const isHeld = !response && timeout.signal.aborted && (await probe('healthz'));
   signal?.throwIfAborted();
-  const error = response ? await errorOf(response, isFile) : UNREACHABLE;
+  const error = response ? await errorOf(response, isFile) : isHeld ? TIMED_OUT : UNREACHABLE;
   // After a sign-out, the response must not reach the next user.
   if (!options.token && owner !== session.value) throw SIGNED_OUT;
   isConnected.set(error !== UNREACHABLE);
   if (!error) return /** @type {Response} */ (response);
-  if (error.status === 401 && token === session.value?.token && !isRotating.value) {
-    endSession(owner?.renewal ? SIGN_IN_ENDED : 'Your token has expired or was revoked. Sign in again.');
-  }
+  if (token === session.value?.token && !isRotating.value) await endSessionIfRejected(route, error);
   throw error;
+}
+
+/**
+ * Ends the session if a request failed because of its token, before a view can blame the request.
+ * @param {keyof Api.Routes} route
+ * @param {ApiError} error
+ * @returns {Promise<void>}
+ */
+async function endSessionIfRejected(route, error) {
+  if (error.status === 401) {
+    endSession(session.value?.renewal ? SIGN_IN_ENDED : 'Your token has expired or was revoked. Sign in again.');
+  } else if (error.status === 403) {
+    // Only `whoami` needs no permission, so its refusal states why the token is blocked.
+    if (route === 'GET whoami') endSession(`You were signed out. ${messageOf(error)}`);
+    else await send('GET whoami').catch(() => {});
+  }
 }
 
 /**
@@ -243,11 +263,13 @@ export async function call(route, options) {
 export const absoluteUrl = (path) => BASE.href + path.replace(/^\//, '');
 
 /**
- * Returns an error's message as a sentence.
+ * Returns an error, or a message of the server, as a sentence of plain text. Every error is shown through this.
  * @param {unknown} error
  * @returns {string}
  */
 export function messageOf(error) {
   const text = error instanceof Error ? error.message : String(error);
-  return text.replace(/^[a-z]+(?= )/, (word) => word[0].toUpperCase() + word.slice(1)).replace(/[^.?]$/, '$&.');
+  // The console's own messages need no rewording, and have users' text without quotation marks.
+  const isOwn = error instanceof Error && !(error instanceof ApiError);
+  return sentenceOf(isOwn ? text : reword(text));
 }

@@ -35,6 +35,23 @@ export function formatBytes(bytes) {
   return `${Number(value.toFixed(power === 0 || value >= 100 ? 0 : 1))}\u00a0${units[power]}`;
 }
 
+/** @type {(value: number, base: number) => number} */
+const powerOf = (value, base) => (value < base ? 0 : 1 + powerOf(value / base, base));
+
+/**
+ * Formats a size in the kind of unit that `limit` was probably set in: decimal, if only that shows it exactly.
+ * @param {number | null} bytes
+ * @param {number | null} [limit]
+ * @returns {string}
+ */
+export function formatLikeLimit(bytes, limit = bytes) {
+  /** @type {(base: number) => boolean} */
+  const isExact = (base) => limit !== null && Number.isInteger((limit * 100) / base ** powerOf(limit, base));
+  if (bytes === null || isExact(1024) || !isExact(1000)) return formatBytes(bytes);
+  const power = powerOf(bytes, 1000);
+  return `${Number((bytes / 1000 ** power).toFixed(2))}\u00a0${['B', 'kB', 'MB', 'GB', 'TB', 'PB', 'EB'][power]}`;
+}
+
 /**
  * @param {Figure} share From 0 to 1.
  * @returns {string}
@@ -79,6 +96,13 @@ export const formatExactTime = (time) => exactTimes.format(new Date(time));
  * @returns {string}
  */
 export const capitalize = (word) => word.charAt(0).toUpperCase() + word.slice(1);
+
+/**
+ * Gives one of the server's messages a capital and a full stop.
+ * @param {string} text
+ * @returns {string}
+ */
+export const sentenceOf = (text) => text.replace(/^[a-z]+(?= )/, capitalize).replace(/[^.?]$/, '$&.');
 
 /**
  * Makes control characters visible. A direction mark could otherwise show `exe.txt` for a program's name.

@@ -156,7 +156,9 @@ export class Transport {
       // The browser reports an unreadable file as a network error.
       if (error === UNREACHABLE) await this.#read(1);
       // The API client ends the session if the token is no longer valid.
-      if (error instanceof ApiError && error.status === 401) await call('GET whoami', { token: owner.token });
+      if (error instanceof ApiError && [401, 403].includes(error.status)) {
+        await call('GET whoami', { token: owner.token });
+      }
       throw error;
     }
   }

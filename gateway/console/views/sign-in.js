@@ -28,8 +28,10 @@ async function signIn(credentials) {
     startSession(Object.assign(credentials, { me }));
     return null;
   } catch (error) {
-    if (!(error instanceof ApiError && error.status === 401)) throw error;
+    if (!(error instanceof ApiError && [401, 403].includes(error.status))) throw error;
     endSession();
+    // The server knows this token, and says why it is blocked.
+    if (error.status === 403) throw error;
     return messageOf(error);
   }
 }

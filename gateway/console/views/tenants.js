@@ -8,7 +8,7 @@ import { Empty } from '../components/states.js';
 import { pagedTable } from '../components/table.js';
 import { perform } from '../components/toasts.js';
 import { call } from '../lib/api.js';
-import { formatCount, visible } from '../lib/format.js';
+import { formatCount, formatLikeLimit, visible } from '../lib/format.js';
 import { html } from '../lib/preact.js';
 import { usePages, useQuery } from '../lib/query.js';
 import { linkTo } from '../lib/router.js';
@@ -16,7 +16,7 @@ import { me } from '../lib/session.js';
 import { DeleteTenantDialog, RenameTenantDialog, SuspendTenantDialog } from './account/change-tenant.js';
 import { CreateTenantDialog } from './account/create-tenant.js';
 import { QuotaDialog } from './account/quota-dialog.js';
-import { bytesOf, formatLikeLimit, isAtHardLimit, objectsOf } from './account/quota.js';
+import { bytesOf, isAtHardLimit, objectsOf } from './account/quota.js';
 import { TrashPeriodDialog } from './account/trash-period.js';
 
 const PAGE_SIZE = 50;

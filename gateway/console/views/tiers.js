@@ -4,8 +4,8 @@ import { Button, Icon, Meter, Name, Notice } from '../components/basics.js';
 import { Card, Facts, Page } from '../components/layout.js';
 import { Empty, loaded } from '../components/states.js';
 import { table } from '../components/table.js';
-import { call, messageOf } from '../lib/api.js';
-import { capitalize, formatBytes, formatCount, formatPercent } from '../lib/format.js';
+import { call } from '../lib/api.js';
+import { capitalize, formatBytes, formatCount, formatPercent, sentenceOf } from '../lib/format.js';
 import { html } from '../lib/preact.js';
 import { useQuery } from '../lib/query.js';
 import { openDialog } from '../components/dialog.js';
@@ -97,7 +97,7 @@ function reasonOf({ exact_reason: reason, problem }) {
   return html`${reason && REASONS[reason]}${
     problem &&
     html`<p>
-      <small><${Message} text=${messageOf(problem)} /></small>
+      <small><${Message} text=${sentenceOf(problem)} /></small>
     </p>`
   }`;
 }
@@ -163,8 +163,9 @@ const Weights = ({ status: { tenant_weights: weights, default_weight: others } }
       { title: 'Weight', width: '7rem', kind: 'number', cell: ([, weight]) => weight },
     ],
   });
-  const description = html`A higher weight gives a tenant more of the hot tier. Set it
-  with${' '}<code>hay tenant weight</code>.`;
+  const description = html`A higher weight gives a tenant more of the hot tier. Set it with${' '}<code
+      >hay tenant weight</code
+    >.`;
   return html`<${Card} title="Tenant weights" description=${description} flush>${content}<//>`;
 };
 
@@ -185,7 +186,7 @@ function content(status) {
     <//>
   <//>`;
   return html`
-    ${problems.map((problem) => html`<${Notice} tone="warn"><${Message} text=${messageOf(problem)} /><//>`)}
+    ${problems.map((problem) => html`<${Notice} tone="warn"><${Message} text=${sentenceOf(problem)} /><//>`)}
     ${!automatic && off}
     ${
       hasTiers &&

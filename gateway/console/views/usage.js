@@ -6,12 +6,12 @@ import { openDialog } from '../components/dialog.js';
 import { Card, Page, Stat } from '../components/layout.js';
 import { Empty, loaded } from '../components/states.js';
 import { call } from '../lib/api.js';
-import { formatCount, formatPercent, plural } from '../lib/format.js';
+import { formatCount, formatLikeLimit, formatPercent, plural } from '../lib/format.js';
 import { html, useState } from '../lib/preact.js';
 import { useQuery } from '../lib/query.js';
 import { me } from '../lib/session.js';
 import { QuotaDialog } from './account/quota-dialog.js';
-import { bytesOf, countsDistinct, formatLikeLimit, isAtHardLimit, objectsOf } from './account/quota.js';
+import { bytesOf, countsDistinct, filesOf, isAtHardLimit, objectsOf } from './account/quota.js';
 import { RateLimits } from './account/rate-limits.js';
 import { useTenant } from './account/tenant-picker.js';
 
@@ -48,7 +48,9 @@ const Allowance = ({ label, used, hard, soft, format, detail }) => {
 
 /** @type {(usage: Api.Usage) => View} */
 function summary(usage) {
-  const { uploading_bytes: uploading, files, directories, quota } = usage;
+  const { uploading_bytes: uploading, directories, mounts, quota } = usage;
+  const counts = [plural(filesOf(usage), 'file'), plural(directories, 'folder')];
+  if (mounts) counts.push(plural(mounts, 'shared namespace'));
   // The server's own warnings give sizes in bytes, which are hard to read.
   const warnings = [
     bytesOf(usage) > (quota.soft_bytes ?? Infinity) &&
@@ -77,7 +79,7 @@ function summary(usage) {
         hard=${quota.hard_objects}
         soft=${quota.soft_objects}
         format=${formatCount}
-        detail="${plural(files, 'file')}, ${plural(directories, 'folder')}"
+        detail=${counts.join(', ')}
       />
     </div>
   `;

@@ -176,10 +176,12 @@ fn check_bytes(before: &UsageRow, after: &UsageRow) -> OpResult<()> {
     let Some(max) = exceeded(after.quota.hard_bytes, counted_bytes, before, after) else { return Ok(()) };
     let uploads = match (after.uploading_bytes, metadata_bytes(after)) {
         (0, 0) => String::new(),
-        (data, 0) => format!(" ({data} in uploads in progress: see `hay upload list --all`)"),
-        (data, metadata) => format!(" ({data} in uploads in progress, and {metadata} in their metadata)"),
+        (data, 0) => format!(" ({data} bytes are in uploads in progress: see `hay upload list --all`)"),
+        (data, metadata) => {
+            format!(" ({data} bytes are in uploads in progress, and {metadata} bytes in their metadata)")
+        }
     };
-    let total = counted_bytes(after);
+    let excess = counted_bytes(after).saturating_sub(max);
     let unit = match after.distinct_bytes() {
         Some(_) => "bytes (`--count distinct`, under which an upload needs room for its full size)",
         None => "bytes",
@@ -187,7 +189,7 @@ fn check_bytes(before: &UsageRow, after: &UsageRow) -> OpResult<()> {
     refuse(
         ErrorCode::QuotaExceeded,
         format!(
-            "the tenant's quota is {max} {unit}, and this write would bring its usage to {total}{uploads}; \
+            "the tenant's quota is {max} {unit}, and this write would exceed it by {excess} bytes{uploads}; \
              delete files or ask for a higher quota (snapshots and the trash count too: see `hay trash empty`)"
         ),
     )

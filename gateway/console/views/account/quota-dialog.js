@@ -4,9 +4,9 @@ import { Field, Name } from '../../components/basics.js';
 import { Dialog } from '../../components/dialog.js';
 import { toast } from '../../components/toasts.js';
 import { messageOf, send } from '../../lib/api.js';
-import { plural } from '../../lib/format.js';
+import { formatLikeLimit, plural } from '../../lib/format.js';
 import { html } from '../../lib/preact.js';
-import { bytesOf, countsDistinct, exactSize, formatLikeLimit, objectsOf } from './quota.js';
+import { bytesOf, countsDistinct, exactSize, objectsOf, requireUnit } from './quota.js';
 
 /** @type {[keyof Api.Quota, string][]} */
 const LIMITS = [
@@ -47,15 +47,12 @@ export const QuotaDialog = ({ tenant }) => {
   const save = async (fields) => {
     // The request replaces all four limits, so untouched ones are sent back as the server has them now.
     const body = await readQuota(tenant.tenant);
-    for (const [name] of LIMITS) {
+    for (const [name, label] of LIMITS) {
       const text = fields[name].trim();
-      // The server parses sizes, with the same units as the command line.
-      if (text !== initial(name)) body[name] = text === '' ? null : name.endsWith('_bytes') ? text : Number(text);
+      if (text === initial(name)) continue;
+      body[name] = text === '' ? null : name.endsWith('_bytes') ? requireUnit(text, label) : Number(text);
     }
-    await send('PUT tenants/{tenant}/quota', { params: { tenant: tenant.tenant }, body }).catch((error) => {
-      // The user never saw the JSON request, so an error position in it would not help.
-      throw new Error(messageOf(error).replace(/^Invalid JSON body: (.*) at line \d+ column \d+/, '$1'));
-    });
+    await send('PUT tenants/{tenant}/quota', { params: { tenant: tenant.tenant }, body });
     if (fields.count !== count) await setCount(tenant.tenant, fields.count);
     toast(`Changed the quota of ${tenant.name}.`);
   };

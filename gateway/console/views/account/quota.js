@@ -1,6 +1,4 @@
-// What counts against a quota, and the units in which it is shown.
-
-import { formatBytes } from '../../lib/format.js';
+// What counts against a quota, and how the size of a limit is typed.
 
 /** @type {(usage: Api.Usage) => number} */
 export const bytesOf = (usage) => usage.distinct_bytes ?? usage.logical_bytes + usage.uploading_bytes;
@@ -14,26 +12,15 @@ export const countsDistinct = (usage) => typeof usage.distinct_bytes === 'number
 /** @type {(usage: Api.Usage) => number} */
 export const objectsOf = (usage) => usage.files + usage.directories;
 
+/**
+ * The API's `files` includes the mounts of shared namespaces.
+ * @type {(usage: Api.Usage) => number}
+ */
+export const filesOf = (usage) => usage.files - (usage.mounts ?? 0);
+
 /** @type {(usage: Api.Usage) => boolean} */
 export const isAtHardLimit = (usage) =>
   bytesOf(usage) >= (usage.quota.hard_bytes ?? Infinity) || objectsOf(usage) >= (usage.quota.hard_objects ?? Infinity);
-
-/** @type {(value: number, base: number) => number} */
-const powerOf = (value, base) => (value < base ? 0 : 1 + powerOf(value / base, base));
-
-/**
- * Formats a size in the kind of unit that `limit` was probably set in: decimal, if only that shows it exactly.
- * @param {number | null} bytes
- * @param {number | null} [limit]
- * @returns {string}
- */
-export function formatLikeLimit(bytes, limit = bytes) {
-  /** @type {(base: number) => boolean} */
-  const isExact = (base) => limit !== null && Number.isInteger((limit * 100) / base ** powerOf(limit, base));
-  if (bytes === null || isExact(1024) || !isExact(1000)) return formatBytes(bytes);
-  const power = powerOf(bytes, 1000);
-  return `${Number((bytes / 1000 ** power).toFixed(2))}\u00a0${['B', 'kB', 'MB', 'GB', 'TB', 'PB', 'EB'][power]}`;
-}
 
 /**
  * Returns the shortest exact form of a size, such as `1.5 TB` or `500 GiB`.
@@ -50,4 +37,15 @@ export function exactSize(bytes) {
   );
   const [best = { value: bytes, unit: 'B' }] = forms.sort((a, b) => a.value.length - b.value.length);
   return `${best.value} ${best.unit}`;
+}
+
+/**
+ * Returns a typed size for the server, which parses it. The server would take a bare number as bytes.
+ * @param {string} text
+ * @param {string} label The field's name, for the error.
+ * @returns {string}
+ */
+export function requireUnit(text, label) {
+  if (/\p{L}/u.test(text.at(-1) ?? '') || Number(text) === 0) return text;
+  throw new Error(`“${label}” needs a unit, such as MB, GB or TiB.`);
 }

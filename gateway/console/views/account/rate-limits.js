@@ -5,12 +5,12 @@ import { Dialog, openDialog } from '../../components/dialog.js';
 import { Card, Facts } from '../../components/layout.js';
 import { loaded } from '../../components/states.js';
 import { toast } from '../../components/toasts.js';
-import { call, messageOf, send } from '../../lib/api.js';
-import { formatCount } from '../../lib/format.js';
+import { call, send } from '../../lib/api.js';
+import { formatCount, formatLikeLimit } from '../../lib/format.js';
 import { html } from '../../lib/preact.js';
 import { useQuery } from '../../lib/query.js';
 import { me } from '../../lib/session.js';
-import { exactSize, formatLikeLimit } from './quota.js';
+import { exactSize, requireUnit } from './quota.js';
 
 const RELOAD_MS = 15_000;
 
@@ -30,14 +30,11 @@ const RateLimitsDialog = ({ tenant, limits }) => {
   const save = async (fields) => {
     /** @type {Record<string, string | number | null>} */
     const body = {};
-    for (const [name] of LIMITS) {
+    for (const [name, label] of LIMITS) {
       const text = fields[name].trim().replace(/\/s$/, '');
-      // The server parses sizes, with the same units as the command line.
-      body[name] = text === '' ? null : isBandwidth(name) ? text : Number(text);
+      body[name] = text === '' ? null : isBandwidth(name) ? requireUnit(text, label) : Number(text);
     }
-    await send('PUT tenants/{tenant}/limits', { params: { tenant: tenant.tenant }, body }).catch((error) => {
-      throw new Error(messageOf(error).replace(/^Invalid JSON body: (.*) at line \d+ column \d+/, '$1'));
-    });
+    await send('PUT tenants/{tenant}/limits', { params: { tenant: tenant.tenant }, body });
     toast(`Changed the rate limits of ${tenant.name}.`);
   };
   const fields = LIMITS.map(([name, label], index) => {

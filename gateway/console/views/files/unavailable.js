@@ -19,13 +19,15 @@ export const Unavailable = ({ path, error }) => {
       Its owner has deleted it, moved it or revoked your access.
     <//>`;
   }
-  if (error && status !== 403 && status !== 404) return html`<${Failure} error=${error} />`;
+  const seesEverything = me().administrator || (managesTenant() && !path.startsWith('/tenant:'));
+  const mayBeMissing = status === 404 || (status === 403 && !seesEverything);
+  if (error && !mayBeMissing) return html`<${Failure} error=${error} />`;
   if (path === '/') {
     return html`<${Empty} icon="inbox" title="Nothing is shared with you yet">
       Ask a manager of your tenant for access to a folder. It will appear here.
     <//>`;
   }
-  if (me().administrator || (managesTenant() && !path.startsWith('/tenant:'))) {
+  if (seesEverything) {
     return html`<${Empty} icon="search" title="No such ${noun}" action=${up}>It may have been moved or deleted.<//>`;
   }
   // The server does not reveal whether a path exists to a caller without access.

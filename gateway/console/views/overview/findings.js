@@ -1,14 +1,15 @@
 // Turns the cluster's status into a list of findings, each with its next step.
 
-import { formatBytes, formatCount, formatDuration, plural } from '../../lib/format.js';
-import { bytesOf, formatLikeLimit, objectsOf } from '../account/quota.js';
-import { holdsOnlyIndex, serverName } from '../cluster/common.js';
+import { formatBytes, formatCount, formatDuration, formatLikeLimit, plural } from '../../lib/format.js';
+import { bytesOf, objectsOf } from '../account/quota.js';
+import { drainedAdvice, holdsOnlyIndex, serverName } from '../cluster/common.js';
 import { GUIDES } from './guides.js';
 
 /**
  * @typedef {object} Finding
  * @property {import('../../components/basics.js').Tone} tone
  * @property {string} title
+ * @property {string[]} [details] Its causes or effects.
  * @property {string} [advice]
  * @property {{ done: number, total: number }} [progress] In bytes.
  * @property {'servers' | 'jobs' | 'tenants' | 'lost' | 'repair' | import('./guides.js').Guide} action A view, or a dialog.
@@ -33,6 +34,14 @@ function repairStep(maintenance) {
   if (!automatic) return { advice: 'Automatic repair is off, so start the repair yourself.', action: 'repair' };
   if (startsInMs === null) return { advice: 'Repair starts automatically.', action: 'repair' };
   return { advice: `Repair starts in ${formatDuration(startsInMs)} unless the server returns.`, action: 'repair' };
+}
+
+/** @type {(outage: Api.Outage, status: Api.Status) => Finding} */
+function ofOutage({ reason: title, effects, next_step: advice }, { health, volumes, maintenance }) {
+  const repair = volumes?.lacking_copies ? repairStep(maintenance) : undefined;
+  const details = repair?.advice ? [...effects, repair.advice] : effects;
+  const tone = health === 'critical' ? 'bad' : 'warn';
+  return { tone, title, details, advice, progress: repair?.progress, action: 'servers' };
 }
 
 /**
@@ -85,6 +94,12 @@ function ofWarning(warning) {
   };
 }
 
+/**
+ * A risk describes a failure that has not happened, so no guide to recovery applies.
+ * @type {(risk: string) => Finding}
+ */
+const ofRisk = (risk) => ({ ...ofWarning(risk), action: 'servers' });
+
 /** @type {(node: Api.Node) => Finding[]} */
 function ofServer({ address, alive, tier, no_new_volumes: reason, free_bytes: free, total_bytes: total }) {
   // A drain has a finding of its own.
@@ -118,15 +133,15 @@ function ofTenant(usage) {
   });
 }
 
-/** @type {(maintenance: Api.MaintenanceStatus) => Finding[]} */
-function ofMaintenance({ window: { remaining_ms: remainingMs }, drains, balancing }) {
+/** @type {(maintenance: Api.MaintenanceStatus, nodes: Api.Node[]) => Finding[]} */
+function ofMaintenance({ window: { remaining_ms: remainingMs }, drains, balancing }, nodes) {
   /** @type {Finding[]} */
-  const findings = drains.map(({ address, volumes, bytes, problem }) => {
+  const findings = drains.map(({ node, address, volumes, bytes, problem }) => {
     const left = `It still holds ${plural(volumes, 'volume')} (${formatBytes(bytes)})`;
     return {
       tone: problem ? 'warn' : 'info',
       title: `${serverName(address)} is ${volumes > 0 ? 'being drained' : 'drained'}`,
-      advice: volumes > 0 ? `${left}${problem ? `; ${problem}` : ''}` : 'It is empty and can be stopped.',
+      advice: volumes > 0 ? `${left}${problem ? `; ${problem}` : ''}` : drainedAdvice(node, nodes),
       action: 'servers',
     };
   });
@@ -152,17 +167,19 @@ function ofBackups({ every_s: everyS, newest_age_s: ageS, overdue, problem }, ha
 }
 
 /** @type {(status: Api.Status) => Finding[]} */
-function ofMetadata({ filer, masters, filers }) {
+function ofMetadata({ filer, masters, filers, outage }) {
   const problems = [
     ['Garbage collection is blocked', filer?.garbage.problem],
     ['Small files cannot be packed into volumes', filer?.staging.problem],
     ['Merging of duplicates failed', filer?.merger.problem],
   ];
   // An absent voter is among the server's reasons.
-  const learners = [...(masters ?? []), ...(filers ?? [])].filter(({ voter }) => !voter);
+  const learners = [...(masters ?? []), ...(filers ?? [])].filter(
+    ({ voter, address }) => !voter && !outage?.addresses.includes(address),
+  );
   problems.push(...learners.map(({ address, problem }) => [`Server ${address} is not responding`, problem]));
   return problems.flatMap(([title, advice]) =>
-    title && advice ? [{ tone: 'warn', title, advice, action: 'servers' }] : [],
+    title && advice && !outage?.symptoms.includes(advice) ? [{ tone: 'warn', title, advice, action: 'servers' }] : [],
   );
 }
 
@@ -177,13 +194,17 @@ export function findingsOf(status, usages) {
   const ids = new Set(usages.map(({ tenant }) => tenant));
   const tenants = status.filer?.tenants.filter(({ tenant }) => ids.has(tenant)) ?? [];
   const ofQuotas = new Set(tenants.flatMap(({ warnings }) => warnings));
+  const { outage, survival } = status;
+  const reasons = status.health_reasons.filter((reason) => reason !== outage?.reason);
+  const warnings = (status.warnings ?? []).filter((warning) => !ofQuotas.has(warning));
   return [
-    ...status.health_reasons.map((reason) => ofReason(reason, status)),
-    ...(status.warnings ?? []).filter((warning) => !ofQuotas.has(warning)).map(ofWarning),
+    ...(outage ? [ofOutage(outage, status)] : []),
+    ...reasons.map((reason) => ofReason(reason, status)),
+    ...warnings.map((warning) => (survival?.risks.includes(warning) ? ofRisk(warning) : ofWarning(warning))),
     ...(status.nodes ?? []).flatMap(ofServer),
     ...ofMetadata(status),
     ...usages.flatMap(ofTenant),
-    ...(status.maintenance ? ofMaintenance(status.maintenance) : []),
+    ...(status.maintenance ? ofMaintenance(status.maintenance, status.nodes ?? []) : []),
     ...(status.backups ? ofBackups(status.backups, Boolean(status.offsite?.url)) : []),
   ].sort((a, b) => SEVERITY.indexOf(a.tone) - SEVERITY.indexOf(b.tone));
 }

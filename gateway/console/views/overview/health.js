@@ -2,8 +2,7 @@
 
 import { Button, Icon, Meter } from '../../components/basics.js';
 import { openDialog } from '../../components/dialog.js';
-import { messageOf } from '../../lib/api.js';
-import { capitalize, formatCount } from '../../lib/format.js';
+import { capitalize, formatCount, sentenceOf } from '../../lib/format.js';
 import { html, useState } from '../../lib/preact.js';
 import { linkTo } from '../../lib/router.js';
 import { me } from '../../lib/session.js';
@@ -43,13 +42,25 @@ function actionButton(action) {
   return html`<${Button} small href=${linkTo(view)}>View ${view === 'lost' ? 'files' : view}<//>`;
 }
 
+/** @type {(text: string) => View} */
+const detail = (text) =>
+  html`<li>
+    <small><${Message} text=${sentenceOf(text)} /></small>
+  </li>`;
+
 /** @type {(finding: Finding) => View} */
-const row = ({ tone, title, advice, progress, action }) => html`
+const row = ({ tone, title, details, advice, progress, action }) => html`
   <li class="finding ${tone}">
     <${Icon} name=${tone === 'info' ? 'info' : tone === 'bad' ? STATES.critical.icon : STATES.degraded.icon} />
     <div>
       <h3><${Message} text=${capitalize(title)} /></h3>
-      ${advice && html`<small><${Message} text=${messageOf(advice)} /></small>`}
+      ${
+        details &&
+        html`<ul>
+          ${details.map(detail)}
+        </ul>`
+      }
+      ${advice && html`<small><${Message} text=${sentenceOf(advice)} /></small>`}
       ${progress && html`<${Meter} label="Repair" tone="info" value=${progress.done} max=${progress.total} />`}
     </div>
     ${actionButton(action)}

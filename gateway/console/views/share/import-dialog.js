@@ -3,7 +3,7 @@
 import { Field, Name } from '../../components/basics.js';
 import { Dialog } from '../../components/dialog.js';
 import { toast } from '../../components/toasts.js';
-import { ApiError, call } from '../../lib/api.js';
+import { ApiError, call, messageOf } from '../../lib/api.js';
 import { enteredPath } from '../../lib/entered.js';
 import { formatBytes, plural, visible } from '../../lib/format.js';
 import { html, useRef } from '../../lib/preact.js';
@@ -27,7 +27,7 @@ async function runImport(body, key) {
     } catch (error) {
       if (!(error instanceof ApiError && [0, 503, 504].includes(error.status))) throw error;
       if (attempt === ATTEMPTS_MAX) {
-        throw new Error(`The import was interrupted (${error.message}). Choose Import again to resume it.`, {
+        throw new Error(`The import was interrupted. ${messageOf(error)} Choose Import again to resume it.`, {
           cause: error,
         });
       }

@@ -1,10 +1,17 @@
 //! The web console, tested in a real browser.
 
+mod access;
+mod accounts;
 mod activity;
+mod audit;
 mod bad_input;
+mod browsing;
 mod buckets;
+mod deployment;
 mod drop_in;
 mod files;
+mod machines;
+mod names;
 mod people;
 mod photos;
 mod public_pages;
@@ -13,6 +20,7 @@ mod repair;
 mod sharing;
 mod snapshots;
 mod sso;
+mod undo;
 
 use crate::harness::{Api, Browser, hay};
 
