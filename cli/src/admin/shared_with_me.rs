@@ -49,7 +49,7 @@ pub async fn shared(args: SharedArgs, context: Context) -> Result<Exit, CommandE
                 [
                     text(&item.kind),
                     text(item.path.as_ref().unwrap_or(&item.name)),
-                    optional(item.owner.as_ref()),
+                    optional(owner_of(item)),
                     text(&item.permission),
                     optional(item.via.as_ref().or(item.target.as_ref())),
                     optional(item.expires_at.as_ref()),
@@ -58,6 +58,11 @@ pub async fn shared(args: SharedArgs, context: Context) -> Result<Exit, CommandE
             },
         )
     })
+}
+
+/// The tenant that owns an item, or those from which an invitation comes.
+fn owner_of(item: &api::SharedItem) -> Option<String> {
+    if item.invited_by.is_empty() { item.owner.clone() } else { Some(item.invited_by.join(", ")) }
 }
 
 /// The command that uses an item. Empty for an action that only a newer release knows.

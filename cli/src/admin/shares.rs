@@ -228,6 +228,7 @@ fn row(share: &api::Share) -> [String; 6] {
         None => share.imports.to_string(),
     };
     let expires = match optional(share.expires_at.as_ref()) {
+        _ if share.missing => "missing: moved, deleted or changed".to_owned(),
         _ if share.locked => "locked: too many wrong passwords".to_owned(),
         expiry if share.expired => format!("{expiry} (expired)"),
         expiry => expiry,

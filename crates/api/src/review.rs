@@ -29,6 +29,19 @@ pub struct AccessItem {
     pub expires_at: Option<Timestamp>,
     /// What else the access depends on, or null if it is unconditional.
     pub condition: Option<String>,
+    /// Whether a `tenant` also stands for the ordinary users whom it admits, as each member of a shared namespace can.
+    #[serde(default)]
+    pub admits_users: bool,
+    /// Set if the access comes through a public link.
+    #[serde(default)]
+    pub public_link: Option<LinkOrigin>,
+}
+
+/// The label and creator of a public link, as in the list of links.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct LinkOrigin {
+    pub label: String,
+    pub creator: ChangeActor,
 }
 
 /// A page, which can be empty although more follow.

@@ -43,6 +43,10 @@ pub struct SharedItem {
     pub share: Option<ShareId>,
     /// Whether importing the share requires a password.
     pub password: bool,
+    /// For an invitation, the names of the tenants that own the namespace now. Only owners invite, and any of them
+    /// can withdraw the invitation.
+    #[serde(default)]
+    pub invited_by: Vec<String>,
     /// What to do next: `list` the directory or `read` the file at `path`, `import` the share with a
     /// reference from its owner, or `join` the namespace.
     pub action: String,

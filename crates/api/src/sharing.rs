@@ -128,6 +128,9 @@ pub struct Share {
     pub password: bool,
     /// Whether the share is locked after too many wrong passwords.
     pub locked: bool,
+    /// Whether imports fail because the shared entry was moved or deleted, or is a file that was written again.
+    #[serde(default)]
+    pub missing: bool,
     pub on_revoke: OnRevoke,
 }
 

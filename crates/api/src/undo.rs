@@ -44,6 +44,10 @@ pub struct TrashItem {
     pub totals: EntryTotals,
     /// Who deleted or overwrote it. Null for the items of earlier releases.
     pub actor: Option<crate::ChangeActor>,
+    /// Whether the caller is an editor where the item came from, as a restore requires. Bucket policies are not
+    /// considered.
+    #[serde(default)]
+    pub may_restore: bool,
 }
 
 /// A page of the trash, newest first. It can be empty although more pages follow.
@@ -89,6 +93,32 @@ pub struct SnapshotPage {
     pub next: Option<String>,
 }
 
+/// A directory in a snapshot.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct DirectorySnapshot {
+    /// The snapshot's name.
+    pub name: String,
+    pub created: Timestamp,
+    /// False while the snapshot is being created, and cannot be read yet.
+    pub complete: bool,
+    /// The address of the requested directory, or of the snapshot's own if that is below it.
+    pub address: String,
+    /// The address of the outermost directory around it that the caller may open.
+    pub root_address: String,
+    /// Where the directory at `address` belongs after all renames since. Null if the caller may not read there.
+    pub present_path: Option<String>,
+    /// The size of the whole snapshot. Null if the caller may open only a part of it.
+    pub totals: Option<EntryTotals>,
+}
+
+/// A page of a directory's snapshots, newest first. It can be empty although more pages follow.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct DirectorySnapshotPage {
+    pub snapshots: Vec<DirectorySnapshot>,
+    /// Pass this as `after` to get the next page. Null on the last page.
+    pub next: Option<String>,
+}
+
 /// Creates a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -107,6 +137,9 @@ pub struct FileVersion {
     /// The path under which the version can be read and restored. Null for a delete marker.
     pub address: Option<String>,
     pub latest: bool,
+    /// Whether the file's next write or delete replaces this version, because versioning is suspended.
+    #[serde(default)]
+    pub replaced_next: bool,
     pub size: u64,
     pub modified: Timestamp,
 }

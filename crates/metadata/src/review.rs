@@ -51,6 +51,18 @@ pub struct AccessItem {
     pub expires_ms: Option<u64>,
     /// What else the access depends on, in words.
     pub condition: Option<String>,
+    /// Whether the reader is a tenant that can pass the access on to its ordinary users.
+    #[serde(default)]
+    pub admits_users: bool,
+    #[serde(default)]
+    pub public_link: Option<LinkOrigin>,
+}
+
+/// What tells one public link from another.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LinkOrigin {
+    pub label: String,
+    pub creator: NamedActor,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,6 +91,8 @@ impl AccessItem {
             relation: Relation::VIEWER,
             expires_ms: None,
             condition: None,
+            admits_users: false,
+            public_link: None,
         }
     }
 }

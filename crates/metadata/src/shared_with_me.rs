@@ -70,4 +70,7 @@ pub struct SharedItem {
     pub share: Option<ShareId>,
     /// Whether importing the share requires a password.
     pub has_password: bool,
+    /// For an invitation, the names of the tenants that own the namespace.
+    #[serde(default)]
+    pub invited_by: Vec<String>,
 }

@@ -154,4 +154,7 @@ pub struct Share {
     pub keep: bool,
     /// Whether imports are disabled after too many wrong passwords.
     pub locked: bool,
+    /// Whether the shared entry has left its path, or is a file that was written again.
+    #[serde(default)]
+    pub is_missing: bool,
 }

@@ -267,6 +267,9 @@ pub struct SavedItem {
     pub totals: Totals,
     /// False while the snapshot is being created, or the recursive delete is unfinished.
     pub is_complete: bool,
+    /// Whether the caller may take the item out of the trash. False for a snapshot.
+    #[serde(default)]
+    pub may_restore: bool,
 }
 
 /// Why entries were saved.
@@ -289,6 +292,40 @@ pub struct HeldFile {
     pub version: Option<VersionId>,
     /// When a renewal first found that the file had left its path.
     pub displaced_ms: Option<u64>,
+}
+
+/// Lists the snapshots that have a directory, or were taken below it, newest first. It follows renames.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DirectorySnapshotsQuery {
+    /// A present path, or an address, which selects only its own snapshot.
+    pub directory: String,
+    /// The previous page's `next`.
+    pub after: Option<u64>,
+    /// 0 selects the default.
+    pub limit: u32,
+}
+
+/// A page of a directory's snapshots. It can be empty although more follow.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DirectorySnapshotsPage {
+    pub snapshots: Vec<DirectorySnapshot>,
+    pub next: Option<u64>,
+}
+
+/// A directory in a snapshot.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DirectorySnapshot {
+    pub name: String,
+    pub created_ms: u64,
+    pub is_complete: bool,
+    /// The directory's original path.
+    pub path: String,
+    /// The original path of the outermost directory around it that the caller may open.
+    pub root: String,
+    /// `path` after all renames since, if the caller may read there.
+    pub present_path: Option<String>,
+    /// Those of the whole snapshot, if the caller may open all of it.
+    pub totals: Option<Totals>,
 }
 
 /// Lists the grants that the entries of a trash item had when they were deleted.
@@ -351,6 +388,8 @@ pub struct FileVersion {
     pub id: VersionId,
     pub is_latest: bool,
     pub is_delete_marker: bool,
+    /// Whether it is the null version, and versioning is suspended.
+    pub is_replaced_next: bool,
     /// Redacted as in a listing if the caller cannot read it.
     pub entry: EntryInfo,
 }

@@ -4,7 +4,7 @@
 use hay_common::chunking::Chunking;
 use hay_common::encryption::Encryption;
 use hay_common::error::Failure;
-use hay_common::ids::{PrincipalId, ShareId, TenantId};
+use hay_common::ids::{PrincipalId, TenantId};
 use hay_common::model::Principal;
 use hay_metadata::backups::Backup;
 use hay_metadata::caller::Whoami;
@@ -27,9 +27,9 @@ use hay_namespace::query::TokenInfo;
 use hay_namespace::schema::charging::ChargingRow;
 use hay_namespace::schema::principals::{IdentityRow, PrincipalRow};
 use hay_namespace::schema::shared_namespaces::MemberRow;
-use hay_namespace::schema::shares::ShareRow;
 use hay_namespace::schema::values::{Answer, StagingRow, TreeChange, UsageRow};
 use hay_namespace::shared_namespaces::query::NamespaceInfo;
+use hay_namespace::shares::query::ListedShare;
 use hay_namespace::tenants::query::TenantInfo;
 use hay_namespace::uploads::query::{self as upload_query, UploadState};
 
@@ -75,6 +75,7 @@ pub(super) fn tenant(info: TenantInfo) -> Tenant {
         deleted_ms: info.deleted_ms,
         suspended_ms: info.suspended_ms,
         provisioning: info.provisioning,
+        mounts: info.mounts,
     }
 }
 
@@ -109,7 +110,8 @@ pub(super) fn namespace(info: NamespaceInfo) -> Namespace {
     }
 }
 
-pub(super) fn share(id: ShareId, row: ShareRow) -> Share {
+pub(super) fn share(share: ListedShare) -> Share {
+    let ListedShare { id, row, is_available } = share;
     Share {
         id,
         path: row.path,
@@ -121,6 +123,7 @@ pub(super) fn share(id: ShareId, row: ShareRow) -> Share {
         has_password: row.password.is_some(),
         keep: row.keep,
         locked: row.wrong_passwords >= SHARE_WRONG_PASSWORDS_MAX,
+        is_missing: !is_available,
     }
 }
 

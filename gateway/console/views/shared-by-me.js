@@ -15,20 +15,20 @@ import { grantKey } from './share/grants.js';
 import { DeleteNamespaceDialog, MemberList, MembersDialog, formatContents } from './share/namespace.js';
 import { IconLabel, canWrite, formatExpiry, hasPassed } from './share/parts.js';
 import { RevokeGrant, granteeOf, s3Row } from './share/permission.js';
-import { RevokeShare, ShareState, formatImports, recipientsOf } from './share/reference.js';
+import { RevokeShare, ShareState, formatImports, missingNotice, recipientsOf } from './share/reference.js';
 
 const SHARES_PER_PAGE = 50;
 /** The members of each namespace take a request of their own. */
 const NAMESPACES_PER_PAGE = 20;
 
-/** @type {(item: { path: string }) => View} */
+/** @type {(item: { path: string, missing?: boolean }) => View} */
 function pathCell(item) {
   // A grant on a namespace's mount has no final slash.
   const path = `/${item.path}`.replace(/^\/shared\/[^/]+$/, '$&/');
   return html`<${IconLabel}
     icon=${path.endsWith('/') ? 'folder' : 'file'}
     text=${path}
-    href=${linkTo('files', path)}
+    href=${item.missing ? undefined : linkTo('files', path)}
   />`;
 }
 
@@ -91,7 +91,8 @@ const ShareTable = () => {
     const { shares, next } = await call('GET shares', { query: { after, limit: SHARES_PER_PAGE }, signal });
     return { items: shares.sort((a, b) => a.path.localeCompare(b.path)), next };
   }, []);
-  return pagedTable(pages, {
+  const notice = missingNotice(pages.data);
+  const list = pagedTable(pages, {
     label: 'Shares',
     key: (share) => share.id,
     columns: [
@@ -103,12 +104,13 @@ const ShareTable = () => {
         width: '10.5rem',
         cell: (share) => (share.on_revoke === 'keep' ? 'Imports readable' : 'Imports unreadable'),
       },
-      { title: 'State', width: '7rem', cell: (share) => html`<${ShareState} share=${share} />` },
+      { title: 'State', width: '10rem', cell: (share) => html`<${ShareState} share=${share} />` },
       { title: 'Expires', width: '11rem', optional: true, cell: (share) => formatExpiry(share.expires_at) },
       { title: 'Actions', width: '6.5rem', kind: 'actions', cell: (share) => html`<${RevokeShare} share=${share} />` },
     ],
     empty: html`<${Empty} icon="share-2" title="No shares">Choose Share on a file or folder, then “Send a copy”.<//>`,
   });
+  return html`${notice && html`<div class="card-body">${notice}</div>`}${list}`;
 };
 
 /** @type {() => View} */

@@ -35,7 +35,8 @@ const LeaveDialog = ({ name }) => html`
 `;
 
 /** @type {(item: Api.SharedItem) => View} */
-function invitation({ name, permission }) {
+function invitation({ name, permission, invited_by: owners = [] }) {
+  const sender = owners.length > 0 && `From its ${owners.length > 1 ? 'owners' : 'owner'} ${owners.join(', ')}`;
   const join = () => call('POST namespaces/{name}/join', { params: { name } });
   const actions = html`
     <${ActionButton} label=${visible(`Decline ${name}`)} run=${() => leave(name)} success="Invitation declined."
@@ -49,7 +50,7 @@ function invitation({ name, permission }) {
     key=${name}
     icon="mail"
     name=${name}
-    details=${[`Join this shared namespace as ${permission}`]}
+    details=${[sender, `Join this shared namespace as ${permission}`]}
     >${canAccept() && actions}<//
   >`;
 }

@@ -94,6 +94,9 @@ fn access_json(item: AccessItem) -> api::AccessItem {
     };
     json.expires_at = item.expires_ms.map(api::Timestamp::from_unix_ms);
     json.condition = item.condition;
+    json.admits_users = item.admits_users;
+    json.public_link =
+        item.public_link.map(|link| api::LinkOrigin { label: link.label, creator: actor_json(link.creator) });
     json
 }
 

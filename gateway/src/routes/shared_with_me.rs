@@ -103,6 +103,7 @@ fn item_json(item: SharedItem) -> api::SharedItem {
         target: item.target,
         share: item.share,
         password: item.has_password,
+        invited_by: item.invited_by,
         action: action.to_owned(),
     }
 }

@@ -106,6 +106,7 @@ async fn create(
         has_password,
         keep,
         locked: false,
+        is_missing: false,
     };
     let command = CreateShare {
         share: share.id,
@@ -150,6 +151,7 @@ fn share_json(share: &Share, tree_prefix: &str, now_ms: u64) -> api::Share {
         imports: share.imports,
         password: share.has_password,
         locked: share.locked,
+        missing: share.is_missing,
         on_revoke: if share.keep { api::OnRevoke::Keep } else { api::OnRevoke::Withdraw },
     }
 }

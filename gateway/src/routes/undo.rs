@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use hay_api as api;
 use hay_cluster_client::filer::undo::{
-    DeletedQuery, Existing, FileVersion, FormerGrantsQuery, Restore, SavedItem, SavedKind, SavedList,
-    SavedPage, SavedQuery, Source, Totals, Undo, UndoOp, VersionsQuery,
+    DeletedQuery, DirectorySnapshot, DirectorySnapshotsQuery, Existing, FileVersion, FormerGrantsQuery,
+    Restore, SavedItem, SavedKind, SavedList, SavedPage, SavedQuery, Source, Totals, Undo, UndoOp,
+    VersionsQuery,
 };
 use hay_cluster_client::filer::{Intent, NamedActor};
 use hay_common::error::{ErrorCode, Failure};
@@ -30,6 +31,7 @@ pub(super) fn operations() -> Vec<Operation> {
         serve!(EMPTY_TRASH, empty_trash(call)),
         serve!(REMOVE_TRASH_ITEM, remove_item(call)),
         serve!(LIST_SNAPSHOTS, list_snapshots(call)),
+        serve!(LIST_DIRECTORY_SNAPSHOTS, list_directory_snapshots(call)),
         serve!(CREATE_SNAPSHOT, create_snapshot(call, body)),
         serve!(DELETE_SNAPSHOT, delete_snapshot(call)),
         serve!(LIST_VERSIONS, list_versions(call, path)),
@@ -103,6 +105,7 @@ async fn list_trash(call: Call<'_>) -> Result<api::TrashPage, HttpError> {
         expires: api::Timestamp::from_unix_ms(item.expires_ms.unwrap_or_default()),
         totals: totals_json(item.totals),
         actor: actors.remove(&item.id).map(actor_json),
+        may_restore: item.may_restore,
     };
     Ok(api::TrashPage {
         items: page.items.into_iter().map(to_json).collect(),
@@ -128,6 +131,28 @@ async fn list_snapshots(call: Call<'_>) -> Result<api::SnapshotPage, HttpError> 
     Ok(api::SnapshotPage { snapshots, next: page.next.map(|next| next.to_string()) })
 }
 
+async fn list_directory_snapshots(call: Call<'_>) -> Result<api::DirectorySnapshotPage, HttpError> {
+    let (after, limit) = page_range(call.query)?;
+    let (path, caller) = tree::open(call.app, call.caller, call.selected_path()?).await?;
+    let tree_prefix = path.tree_prefix();
+    let query = DirectorySnapshotsQuery { directory: path.into_directory().into_string(), after, limit };
+    let page = call.app.deps.filer.call(token(&caller), query).await?;
+    let to_json = |snapshot: DirectorySnapshot| {
+        let source = Source::Snapshot(snapshot.name.clone());
+        api::DirectorySnapshot {
+            name: snapshot.name,
+            created: api::Timestamp::from_unix_ms(snapshot.created_ms),
+            complete: snapshot.is_complete,
+            address: public_path(&tree_prefix, &source.address(&snapshot.path)),
+            root_address: public_path(&tree_prefix, &source.address(&snapshot.root)),
+            present_path: snapshot.present_path.map(|path| public_path(&tree_prefix, &path)),
+            totals: snapshot.totals.map(totals_json),
+        }
+    };
+    let snapshots = page.snapshots.into_iter().map(to_json).collect();
+    Ok(api::DirectorySnapshotPage { snapshots, next: page.next.map(|next| next.to_string()) })
+}
+
 async fn list_versions(call: Call<'_>, path: TreePath) -> Result<api::FileVersionPage, HttpError> {
     let (after, limit) = page_range(call.query)?;
     let (path, caller) = tree::open(call.app, call.caller, path).await?;
@@ -138,6 +163,7 @@ async fn list_versions(call: Call<'_>, path: TreePath) -> Result<api::FileVersio
         id: version.id.to_string(),
         address: (!version.is_delete_marker).then(|| address(version.id)),
         latest: version.is_latest,
+        replaced_next: version.is_replaced_next,
         size: version.entry.size,
         modified: api::Timestamp::from_unix_ms(version.entry.modified_ms),
     };

@@ -145,6 +145,7 @@ class Share(TypedDict):
     max_imports: int | None
     password: bool
     locked: bool
+    missing: bool
     on_revoke: Literal["withdraw", "keep"]
 
 

@@ -94,7 +94,7 @@ fn import_enforces_share_restrictions() {
     let caller = Caller::new(TokenHash([101; 32]), None);
     let page = |after, limit| {
         let (shares, more) = view(driver.engine, |rows| list(rows, caller, after, limit).unwrap());
-        (shares.into_iter().map(|(id, row)| (id, row.imports)).collect::<Vec<_>>(), more)
+        (shares.into_iter().map(|share| (share.id, share.row.imports)).collect::<Vec<_>>(), more)
     };
     assert_eq!(page(None, 2), (vec![(share_id(1), 2), (share_id(2), 1)], true));
     assert_eq!(page(Some(share_id(2)), 2), (vec![(share_id(3), 1)], false));

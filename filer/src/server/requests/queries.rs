@@ -1,7 +1,7 @@
 //! Runs queries on behalf of a caller, and audits their denials.
 
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::ids::{PrincipalId, ShareId};
+use hay_common::ids::PrincipalId;
 use hay_metadata::caller::{Caller, TokenHash};
 use hay_metadata::keys::{KeyInfo, KeyQuery};
 use hay_metadata::principals::{PrincipalsQuery, SignedIn, TokenSignIn};
@@ -13,8 +13,7 @@ use hay_namespace::principals::query::{PrincipalPage, list_principals};
 use hay_namespace::principals::sign_in::{self, Found, Request};
 use hay_namespace::refusal::OpResult;
 use hay_namespace::rows::Rows;
-use hay_namespace::schema::shares::ShareRow;
-use hay_namespace::shares::query::list as list_shares;
+use hay_namespace::shares::query::{ListedShare, list as list_shares};
 use hay_namespace::tenants::query::{TenantInfo, tenant_keys, tenants};
 
 use crate::server::core::{Core, unexpected_reply};
@@ -126,7 +125,7 @@ impl Core {
         &self,
         caller: Caller,
         query: ShareQuery,
-    ) -> Result<(Vec<(ShareId, ShareRow)>, bool), Failure> {
+    ) -> Result<(Vec<ListedShare>, bool), Failure> {
         let list = move |rows: &dyn Rows| list_shares(rows, caller, query.after, query.limit);
         self.read_as(caller, Attempt::READ, Effort::Large, list).await
     }

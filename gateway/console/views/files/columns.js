@@ -37,6 +37,7 @@ import { bucketItems, traitBadges } from './traits.js';
  * @property {Api.Entry[]} [shown] The loaded entries, in the order of the rows.
  * @property {boolean} isSearch The entries may then lie deeper than the folder.
  * @property {(entry: Api.Entry) => import('./access.js').EntryAccess} accessOf
+ * @property {string} [copyFolder] Where a copy can go if it cannot be made next to its original.
  */
 
 /** @type {(entry: Api.Entry, siblings?: Api.Entry[]) => void} */
@@ -105,11 +106,12 @@ export const nameCell = (entry, { shown, isSearch, accessOf }) => {
 };
 
 /** @type {(entry: Api.Entry, list: List) => View} */
-export const menuCell = (entry, { folder, shown, accessOf }) => {
+export const menuCell = (entry, { folder, shown, accessOf, copyFolder }) => {
   const { canWrite, canRemove, target, traits } = accessOf(entry);
   const [path, isLink, isMount] = [contentPath(entry), entry.type === 'symlink', entry.type === 'mount'];
   const hasWriteKey = me().access !== 'read';
   const realPath = target ? target + path.slice(folder.length) : path;
+  const copyTo = canWrite && !isMount ? parentOf(path) : copyFolder;
   const canAudit = entry.type === 'directory' && canSetAuditing(realPath);
   // Leaving applies to the caller's tenant, so it is not offered in another tenant's tree.
   const canLeave = isMount && hasWriteKey && managesTenant() && pathOf(entry) === `/shared/${entry.name}`;
@@ -122,11 +124,7 @@ export const menuCell = (entry, { folder, shown, accessOf }) => {
     { text: 'History', icon: 'clock', run: () => showHistory(isLink ? realPath.replace(/\/$/, '') : realPath) },
     canAudit && { text: 'Auditing', icon: 'scroll-text', run: show(AuditingDialog, { path: realPath }) },
     canRemove && !isMount && { text: 'Rename or move', icon: 'pencil', run: show(RenameDialog, { entry }) },
-    hasWriteKey && {
-      text: 'Copy',
-      icon: 'copy',
-      run: show(CopyDialog, { from: path, canWrite: canWrite && !isMount }),
-    },
+    copyTo !== undefined && { text: 'Copy', icon: 'copy', run: show(CopyDialog, { from: path, folder: copyTo }) },
     canRemove &&
       !isMount && {
         text: isLink ? 'Remove link' : 'Delete',

@@ -8,6 +8,7 @@ import { html } from '../../lib/preact.js';
 import { CopyProgressDialog } from './copy-progress-dialog.js';
 import { beginFolderCopy, copyFile } from './copy.js';
 import { DestinationFields, destinationOf, splitName } from './destination.js';
+import { confirmVersionLoss } from './recovery.js';
 
 /**
  * `folder` is the suggested destination.
@@ -19,6 +20,7 @@ export const CopyDialog = ({ from, folder }) => {
   /** @type {(fields: Record<string, string>) => Promise<void>} */
   const submit = async (fields) => {
     const to = await destinationOf(fields, initial, isFolder);
+    await confirmVersionLoss([to]);
     if (isFolder) {
       await beginFolderCopy(from, to);
       openDialog(html`<${CopyProgressDialog} from=${from} to=${to} />`);

@@ -9,9 +9,9 @@ import { formatBytes, formatTime } from '../../lib/format.js';
 import { html, useEffect } from '../../lib/preact.js';
 import { useQuery } from '../../lib/query.js';
 import { linkTo } from '../../lib/router.js';
-import { me } from '../../lib/session.js';
 import { Preview } from '../preview.js';
 import { ShareDialog } from '../share-dialog.js';
+import { canChangeAs } from './access.js';
 import { Breadcrumbs, titleOf } from './breadcrumbs.js';
 import { preview } from './columns.js';
 import { stat } from './entries.js';
@@ -42,10 +42,14 @@ export const SingleFile = ({ path }) => {
   const realPath = file?.target ? `/${file.target}` : path;
   const share = () => openDialog(html`<${ShareDialog} path=${realPath} />`);
   const traits = useTraits(path, file && { target: file.target ? `/${file.target}` : undefined });
+  const { data: canWrite } = useQuery(
+    async (signal) => file && canChangeAs('editor', realPath, signal),
+    [realPath, Boolean(file)],
+  );
   const actions =
     file &&
     html`
-      ${bucketButtons(traits(path), me().access !== 'read')}
+      ${canWrite !== undefined && bucketButtons(traits(path), canWrite)}
       <${Button} icon="clock" onClick=${() => showHistory(realPath)}>History<//>
       <${Button} icon="share-2" onClick=${share}>Share<//>
       <${Button} icon="eye" onClick=${() => preview(file)}>Preview<//>

@@ -23,7 +23,7 @@ import { Reachable } from './reachable.js';
 import { SearchBox, SearchStatus, useSearch } from './search.js';
 import { SelectionBar, useSelection } from './selection.js';
 import { OrderSelect, chosenOrder, sortable, sorted } from './sorting.js';
-import { bucketButtons, useTraits } from './traits.js';
+import { bucketButtons, suspensionNotice, useTraits } from './traits.js';
 import { Unavailable } from './unavailable.js';
 import { UploadButton } from './upload-button.js';
 
@@ -119,6 +119,7 @@ export const Folder = ({ path }) => {
           ${canWrite && ' Open it there to rename or delete its contents.'}
         <//>`
       }
+      ${canWrite && suspensionNotice(traits(path))}
       <div class="files">
         <${Card} flush>
           <div class="toolbar">

@@ -1,10 +1,11 @@
 // Granting, listing and revoking permissions on a path.
 
-import { Badge, Button, Field, Notice } from '../../components/basics.js';
-import { openDialog } from '../../components/dialog.js';
+import { Badge, Button, Field, Name, Notice } from '../../components/basics.js';
+import { Dialog, openDialog } from '../../components/dialog.js';
 import { loaded } from '../../components/states.js';
 import { ApiError, call } from '../../lib/api.js';
 import { capitalize, formatTime, visible } from '../../lib/format.js';
+import { nameOf } from '../../lib/paths.js';
 import { html, useId, useState } from '../../lib/preact.js';
 import { useQuery } from '../../lib/query.js';
 import { managesTenant, me } from '../../lib/session.js';
@@ -43,6 +44,8 @@ const KINDS = {
   },
 };
 
+const MEMBER_HINT = 'A member of the shared namespace. Covers its managers, its own keys and any users it admits.';
+
 /**
  * Describes whom a grant covers.
  * @param {Api.Grant} grant
@@ -61,10 +64,33 @@ export function granteeOf({ to, principal }) {
   };
 }
 
-/** @type {(props: { grant: Api.Grant }) => View} */
-export const RevokeGrant = ({ grant }) => {
+/** @type {(props: { grant: Api.Grant, inheritedBy: string }) => View} */
+const RevokeInheritedDialog = ({ grant, inheritedBy }) => {
+  const { tenant, inner } = locate(`/${grant.path}`);
+  const folder = html`<${Name} text=${inner} wrap />`;
+  const contents = inner === '/' ? html`all files of <${Name} text=${tenant} wrap />` : 'everything in that folder';
+  return html`
+    <${Dialog} danger title=${html`Revoke access to ${folder}`} submit="Revoke" onSubmit=${() => revokeGrant(grant)}>
+      <p>This permission is on the folder <strong>${folder}</strong>.</p>
+      <p>
+        <strong><${Name} text=${granteeOf(grant).name} wrap /></strong> loses it for ${contents}, not only for${' '}
+        <${Name} text=${nameOf(inheritedBy)} wrap />.
+      </p>
+    <//>
+  `;
+};
+
+/**
+ * `inheritedBy` is the path for which the grant is listed, if the grant is on a folder above it.
+ * @type {(props: { grant: Api.Grant, inheritedBy?: string }) => View}
+ */
+export const RevokeGrant = ({ grant, inheritedBy }) => {
+  if (!canWrite()) return null;
   const label = visible(`Revoke ${grant.permission} access of ${granteeOf(grant).name} to /${grant.path}`);
-  return canWrite() && html`<${ActionButton} label=${label} run=${() => revokeGrant(grant)}>Revoke<//>`;
+  const confirm = () => openDialog(html`<${RevokeInheritedDialog} grant=${grant} inheritedBy=${inheritedBy} />`);
+  return inheritedBy
+    ? html`<${Button} small label=${label} onClick=${confirm}>Revoke<//>`
+    : html`<${ActionButton} label=${label} run=${() => revokeGrant(grant)}>Revoke<//>`;
 };
 
 /**
@@ -86,12 +112,13 @@ async function suggestions(kind, path, signal) {
   return [];
 }
 
-/** @type {(props: { path: string, kinds: string[] }) => View} */
-const GrantForm = ({ path, kinds }) => {
+/** @type {(props: { path: string, kinds: string[], isInNamespace: boolean }) => View} */
+const GrantForm = ({ path, kinds, isInNamespace }) => {
   const [chosen, setKind] = useState('');
   const [name, setName] = useState('');
   const kind = kinds.includes(chosen) ? chosen : kinds[0];
   const isEverybody = kind === 'everybody';
+  const hint = isInNamespace && kind === 'tenant' ? MEMBER_HINT : KINDS[kind].hint;
   const listId = useId();
   const { data: names = [] } = useQuery((signal) => suggestions(kind, path, signal), [kind, path]);
   /** @type {(fields: import('./parts.js').Fields, form: HTMLFormElement) => Promise<void>} */
@@ -104,7 +131,7 @@ const GrantForm = ({ path, kinds }) => {
     setName('');
   };
   return html`
-    <${InlineForm} submit="Grant access" hint=${KINDS[kind].hint} onSubmit=${grant}>
+    <${InlineForm} submit="Grant access" hint=${hint} onSubmit=${grant}>
       <div class="fields share-fields">
         <${Field} label="Share with">
           <select
@@ -176,15 +203,14 @@ export const PermissionTab = ({ path, namespace }) => {
     const { icon, name, kind } = granteeOf(grant);
     const source = comparable(`/${grant.path}`);
     const isMembership = source === namespace?.path && grant.to.startsWith('tenant:');
-    const origin = isMembership
-      ? 'Member of the namespace'
-      : source !== comparable(path) && `Inherited from ${source}/`;
+    const isInherited = source !== comparable(path);
+    const origin = isMembership ? 'Member of the namespace' : isInherited && `Inherited from ${source}/`;
     const expiry =
       grant.expires_at && `${hasPassed(grant.expires_at) ? 'Expired' : 'Expires'} ${formatTime(grant.expires_at)}`;
     return html`
       <${AccessRow} key=${grantKey(grant)} icon=${icon} name=${name} details=${[kind, origin, expiry]}>
         <${Badge}>${capitalize(grant.permission)}<//>
-        ${!isMembership && html`<${RevokeGrant} grant=${grant} />`}
+        ${!isMembership && html`<${RevokeGrant} grant=${grant} inheritedBy=${isInherited ? path : undefined} />`}
       <//>
     `;
   };
@@ -199,8 +225,9 @@ export const PermissionTab = ({ path, namespace }) => {
         details=${['The organisation’s managers and its own keys']}
         ><${Badge}>Full access<//><//
       >`;
+  const kinds = namespace ? namespaceKinds : Object.keys(KINDS);
   return html`
-    ${canWrite() && html`<${GrantForm} path=${path} kinds=${namespace ? namespaceKinds : Object.keys(KINDS)} />`}
+    ${canWrite() && html`<${GrantForm} path=${path} kinds=${kinds} isInNamespace=${Boolean(namespace)} />`}
     <section class="share-section">
       <div class="row spread">
         <h3>Permissions</h3>

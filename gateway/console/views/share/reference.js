@@ -31,8 +31,19 @@ export const ShareState = ({ share }) => {
   if (share.locked) return html`<${Badge} tone="bad">Locked<//>`;
   if (share.expired) return html`<${Badge}>Expired<//>`;
   if (share.imports >= (share.max_imports ?? Infinity)) return html`<${Badge}>Limit reached<//>`;
+  if (share.missing) {
+    return html`<${Badge} tone="warn">${share.path.endsWith('/') ? 'Moved or deleted' : 'Changed or gone'}<//>`;
+  }
   return html`<${Badge} tone="good">Active<//>`;
 };
+
+/** @type {(shares?: Api.Share[]) => View} */
+export const missingNotice = (shares) =>
+  shares?.some(({ missing }) => missing) &&
+  html`<${Notice} tone="warn"
+    >A share cannot be imported once its file or folder is renamed, moved or deleted, or its single file has changed.
+    Send a new copy instead. Earlier imports are not affected.<//
+  >`;
 
 /** @type {(share: Api.Share) => string} */
 export const formatImports = ({ imports, max_imports: max }) =>
@@ -153,6 +164,7 @@ export const ReferenceTab = ({ path }) => {
     ${result ?? html`<${ShareForm} path=${path} onCreated=${setCreated} />`}
     <section class="share-section">
       <h3>Existing shares</h3>
+      ${missingNotice(shares.data)}
       ${loaded(shares, (list) =>
         list.length > 0
           ? html`<ul class="access-list">

@@ -9,11 +9,12 @@ import { capitalize, formatTime } from '../../lib/format.js';
 import { html } from '../../lib/preact.js';
 import { usePages } from '../../lib/query.js';
 import { AccessRow, withoutKind } from './parts.js';
+import { creatorOf } from './public-link.js';
 
 /** @typedef {{ icon: import('./parts.js').IconName, name: string, details?: (string | false | null)[] }} Subject */
 
 /** @type {(item: Api.AccessItem) => string} */
-function reasonOf({ who, reason, via }) {
+function reasonOf({ reason, via, public_link: link }) {
   switch (reason) {
     case 'role':
       return `Role: ${via}`;
@@ -22,7 +23,7 @@ function reasonOf({ who, reason, via }) {
     case 'group':
       return via ? `Through the group ${withoutKind(via)}` : 'Through a group';
     case 'link':
-      return who === 'anonymous' ? `Through the ${via}` : `Link to ${via}`;
+      return link ? 'Public link' : `Link to ${via}`;
     case 'namespace':
       return 'Member of the shared namespace';
     case 'policy':
@@ -33,22 +34,28 @@ function reasonOf({ who, reason, via }) {
 }
 
 /** @type {(item: Api.AccessItem) => Subject} */
-function readerOf({ who, tenant, principal, reason }) {
+function readerOf({ who, tenant, principal, admits_users: admitsUsers, public_link: link }) {
+  if (link) {
+    const details = ['Anyone with the link', `Creator: ${creatorOf(link)}`];
+    return { icon: 'link', name: link.label || 'Link without a label', details };
+  }
   switch (who.split(':')[0]) {
     case 'user':
       return { icon: 'user', name: withoutKind(who), details: [`User of ${tenant}`] };
     case 'key':
       return { icon: 'key-round', name: withoutKind(who), details: [`Key of ${tenant}`] };
     case 'tenant': {
-      const admits = reason === 'namespace' && 'Can admit its own users';
-      return { icon: 'building', name: tenant ?? who, details: ['Its managers and its own keys', admits] };
+      const covered = admitsUsers
+        ? 'Its managers, its own keys and any users it admits, who are not listed here'
+        : 'Its managers and its own keys';
+      return { icon: 'building', name: tenant ?? who, details: [covered] };
     }
     case 'principal':
       return { icon: 'user', name: tenant ?? who, details: [`Key, user or group ${principal?.slice(0, 8)}`] };
     case 'everybody':
       return { icon: 'globe', name: tenant ? `All accounts of ${tenant}` : 'All accounts' };
     case 'anonymous':
-      return { icon: 'globe', name: reason === 'link' ? 'Anyone with the link' : 'Anyone, without an account' };
+      return { icon: 'globe', name: 'Anyone, without an account' };
     default:
       return { icon: 'shield', name: capitalize(who) };
   }

@@ -1,7 +1,7 @@
 //! Lists the ways to reach an entry without a grant or an account: unsigned S3 requests, public links and shares.
 
 use hay_metadata::presigned::{PresignedEvent, PresignedMethod};
-use hay_metadata::review::{AccessItem, Reader, Reason};
+use hay_metadata::review::{AccessItem, LinkOrigin, Reader, Reason};
 use hay_metadata::s3::ANONYMOUS;
 use hay_permissions::s3::Known;
 
@@ -15,7 +15,8 @@ use crate::features::shares::offer::{Offer, is_available};
 use crate::rows::{OpResult, Order, Walk};
 use crate::schema::public_links::{PublicLinkRow, links};
 use crate::schema::shares::{self, ShareRow};
-use crate::schema::values::Row;
+use crate::schema::values::{Actor, Row};
+use crate::tree::feed::actors::ActorNames;
 
 pub(super) const SHARE_CONDITION: &str = "must import the share, with its reference and any password";
 
@@ -41,6 +42,7 @@ pub(super) fn public_links(target: &Target<'_>, idle_ms_max: Option<u64>) -> OpR
         }
         Ok(Walk::Continue)
     })?;
+    let mut names = ActorNames::for_reader(target.rows, target.tenant, &target.caller)?;
     let mut items = Vec::new();
     for row in found {
         let Some(terms) = active_terms(target.rows, &row, idle_ms_max)? else { continue };
@@ -55,6 +57,8 @@ pub(super) fn public_links(target: &Target<'_>, idle_ms_max: Option<u64>) -> OpR
             item.expires_ms = Some(terms.expires_ms);
             item.condition =
                 item.condition.or(terms.password.map(|_| "needs the link's password".to_owned()));
+            let creator = names.name(Actor::Foreign(row.home, row.creator))?;
+            item.public_link = Some(LinkOrigin { label: row.label, creator });
             items.push(item);
         }
     }

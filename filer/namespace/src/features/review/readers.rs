@@ -225,7 +225,9 @@ fn unnamed(target: &Target<'_>) -> OpResult<Vec<AccessItem>> {
         let prospect = target.prospect(&Requester::in_tree(any_key(home), target.tenant), known)?;
         if prospect != Prospect::Denied {
             let tenant = (home != NO_TENANT).then(|| name_of(target.rows, home)).transpose()?;
-            items.push(of_grant(target, Reader { name: name.to_owned(), tenant, id }, grant, prospect)?);
+            let item = of_grant(target, Reader { name: name.to_owned(), tenant, id }, grant, prospect)?;
+            let admits_users = name == "tenant" && is_shared_namespace(target.rows, target.tenant)?;
+            items.push(AccessItem { admits_users, ..item });
         }
     }
     Ok(items)

@@ -318,7 +318,10 @@ fn last_owner_error<T>() -> OpResult<T> {
 }
 
 /// Returns a namespace's members and invitees. Skips deleted tenants, whose rows are removed later.
-fn members_of(rows: &dyn Rows, namespace: TenantId) -> Result<Vec<(TenantId, MemberRow)>, RowsError> {
+pub(crate) fn members_of(
+    rows: &dyn Rows,
+    namespace: TenantId,
+) -> Result<Vec<(TenantId, MemberRow)>, RowsError> {
     let mut all = Vec::new();
     rows.walk(&members(namespace), Order::Forward, &mut |key, value| {
         let tenant = last_id(key).ok_or_else(|| RowsError::truncated_key(Family::NamespaceMember))?;

@@ -203,6 +203,7 @@ impl Listing<'_> {
             target: None,
             share: None,
             has_password: false,
+            invited_by: Vec::new(),
         }
     }
 }

@@ -3,8 +3,11 @@
 use hay_common::ids::TenantId;
 use hay_common::model::EntryKind;
 use hay_metadata::shared_with_me::{SharedItem, SharedKind};
+use hay_permissions::Relation;
 
 use super::Listing;
+use crate::access::accounts::name_of;
+use crate::features::shared_namespaces::members_of;
 use crate::rows::scan::{Scan, successor};
 use crate::rows::{OpResult, read};
 use crate::schema::keys::Key;
@@ -38,9 +41,25 @@ impl Listing<'_> {
             false => Some(membership.relation),
         };
         let kind = if membership.has_joined { SharedKind::Namespace } else { SharedKind::Invitation };
+        let invited_by = if membership.has_joined { Vec::new() } else { self.owner_names(namespace)? };
         Ok(relation.map(|relation| SharedItem {
             path: membership.has_joined.then(|| tree.root.clone()),
+            invited_by,
             ..self.item(kind, &tree.root, EntryKind::Directory, relation)
         }))
+    }
+
+    /// An invitee may know these names, as it can list all members.
+    fn owner_names(&self, namespace: TenantId) -> OpResult<Vec<String>> {
+        let members = members_of(self.rows, namespace)?;
+        self.budget.charge(members.len());
+        let mut names = Vec::new();
+        for (tenant, row) in members {
+            if row.has_joined && row.relation == Relation::OWNER {
+                names.push(name_of(self.rows, tenant)?);
+            }
+        }
+        names.sort();
+        Ok(names)
     }
 }

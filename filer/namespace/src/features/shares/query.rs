@@ -3,6 +3,7 @@
 use hay_common::ids::ShareId;
 use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX};
 
+use super::offer::is_available;
 use crate::access::authentication::require_write;
 use crate::access::permissions::authorize_full;
 use crate::command::Caller;
@@ -11,6 +12,15 @@ use crate::rows::{OpResult, Order, Rows, RowsError, Walk};
 use crate::schema::keys::Family;
 use crate::schema::shares::{self, ShareRow};
 use crate::schema::values::Row;
+
+/// A share as shown in listings.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ListedShare {
+    pub id: ShareId,
+    pub row: ShareRow,
+    /// Whether the share still offers the entry at its path.
+    pub is_available: bool,
+}
 
 /// Returns a page of the caller's tenant's shares after the id `after`, in id order, and whether there are
 /// more.
@@ -22,7 +32,7 @@ pub fn list(
     caller: Caller,
     after: Option<ShareId>,
     limit: usize,
-) -> OpResult<(Vec<(ShareId, ShareRow)>, bool)> {
+) -> OpResult<(Vec<ListedShare>, bool)> {
     let auth = authorize_full(rows, caller)?;
     require_write(&auth)?;
     let tenant = auth.tenant;
@@ -42,5 +52,9 @@ pub fn list(
         found.push((id, ShareRow::decode(value)?));
         Ok(Walk::Continue)
     })?;
-    Ok((found, more))
+    let mut listed = Vec::new();
+    for (id, row) in found {
+        listed.push(ListedShare { id, is_available: is_available(rows, tenant, &row)?, row });
+    }
+    Ok((listed, more))
 }

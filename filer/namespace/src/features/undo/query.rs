@@ -4,7 +4,7 @@ use hay_common::error::ErrorCode;
 use hay_common::limits::LIST_PAGE_DEFAULT;
 use hay_common::model::EntryInfo;
 use hay_metadata::feed::NamedActor;
-use hay_metadata::s3::{S3Action, VersionId};
+use hay_metadata::s3::{S3Action, VersionId, Versioning};
 use hay_metadata::undo::{
     DeletedPage, DeletedQuery, FileVersion, FormerGrantsPage, FormerGrantsQuery, SavedItem, SavedList,
     SavedPage, SavedQuery, Source, VersionsPage, VersionsQuery,
@@ -12,7 +12,7 @@ use hay_metadata::undo::{
 use hay_permissions::Relation;
 
 use super::require_set;
-use crate::access::authentication::authenticate;
+use crate::access::authentication::{authenticate, require_write};
 use crate::access::buckets::Denials;
 use crate::access::buckets::scope::is_granted;
 use crate::access::permission_query::grant_info;
@@ -30,8 +30,9 @@ use crate::schema::saved::{self, SetRow};
 use crate::schema::values::{Attribute, EntryRow, TenantRow};
 use crate::tree::feed::actors::ActorNames;
 use crate::tree::saved::{Scanned, scan, scan_entries};
+use crate::tree::versioning::native::versioning_at;
 
-fn page_size(limit: u32) -> usize {
+pub(super) fn page_size(limit: u32) -> usize {
     SAVED_BATCH_MAX.min(if limit == 0 { LIST_PAGE_DEFAULT } else { limit as usize })
 }
 
@@ -67,8 +68,21 @@ pub fn saved(rows: &dyn Rows, caller: Caller, query: &SavedQuery) -> OpResult<Sa
         {
             let expires_ms = set.due_ms.filter(|_| !set.is_capturing());
             let is_complete = !set.is_capturing() && set.deleting.is_none();
+            let address = set.source().address(&set.path);
+            let may_restore = query.list == SavedList::Trash
+                && require_write(&requester.auth).is_ok()
+                && is_granted(requester.authorize_now(&cache, RequiredAccess::Write(&address)))?;
             let SetRow { id, kind, path, created_ms, totals, .. } = set;
-            page.items.push(SavedItem { id, kind, path, created_ms, expires_ms, totals, is_complete });
+            page.items.push(SavedItem {
+                id,
+                kind,
+                path,
+                created_ms,
+                expires_ms,
+                totals,
+                is_complete,
+                may_restore,
+            });
         }
     }
     Ok(SavedPage { next: found.next.and(page.next), ..page })
@@ -114,6 +128,7 @@ pub fn versions(rows: &dyn Rows, caller: Caller, query: &VersionsQuery) -> OpRes
     let current =
         entry_at(&tree, tenant, path)?.filter(|entry| is_first_page && entry.content.hash().is_some());
     let older = scan::<EntryRow>(rows, b"", &range, page_size(query.limit) - usize::from(current.is_some()))?;
+    let is_suspended = versioning_at(&tree, tenant, path)? == Versioning::Suspended;
     let mut versions = Vec::new();
     for row in current.into_iter().chain(older.rows.into_iter().map(|(_, row)| row)) {
         let is_withheld =
@@ -131,6 +146,7 @@ pub fn versions(rows: &dyn Rows, caller: Caller, query: &VersionsQuery) -> OpRes
             id,
             is_latest: is_first_page && versions.is_empty(),
             is_delete_marker,
+            is_replaced_next: is_suspended && id == VersionId::Null,
             entry,
         });
     }
