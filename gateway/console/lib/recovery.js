@@ -15,6 +15,9 @@ import { loadTraits } from './traits.js';
 
 export const IRREVERSIBLE = 'This cannot be undone.';
 
+export const NAME_LOSES_VERSION =
+  'Versioning is suspended and the trash is off. Adding or moving a file removes any older version of its old or new name that was written while versioning was off or suspended.';
+
 /** @type {Recovery} */
 export const UNKNOWN_RECOVERY = { outcome: 'unknown', text: 'You may not be able to undo this.' };
 
@@ -77,18 +80,25 @@ async function withoutVersions(change, base, displaced, signal) {
   return { outcome: 'lost', text: `The trash is off.${rest}` };
 }
 
-/** @type {(change: Change, paths: string[], signal?: AbortSignal) => Promise<Recovery>} */
-async function describe(change, paths, signal) {
+/**
+ * Loads the traits of some paths. `base` is the innermost path that covers them all.
+ * @type {(paths: string[], signal?: AbortSignal) => Promise<{ base: string, all: Traits[] }>}
+ */
+async function traitsOf(paths, signal) {
   // The caller may have access to a single entry, but not to its folder.
   let base = paths[0];
   while (base && !paths.every((path) => path === base || (base.endsWith('/') && path.startsWith(base))))
     base = parentOf(base);
   // Search results and uploads can span trees, each with a trash of its own.
-  if (paths.some((path) => treeOf(path) !== treeOf(base))) return UNKNOWN_RECOVERY;
+  if (paths.some((path) => treeOf(path) !== treeOf(base))) throw new Error('The paths are in several trees.');
   const below = paths.map((path) => path.slice(base.length)).filter(Boolean);
   const wanted = new Set(paths);
-  const all = (await loadTraits(base, below, signal)).filter(({ path }) => wanted.has(path));
+  return { base, all: (await loadTraits(base, below, signal)).filter(({ path }) => wanted.has(path)) };
+}
 
+/** @type {(change: Change, paths: string[], signal?: AbortSignal) => Promise<Recovery>} */
+async function describe(change, paths, signal) {
+  const { base, all } = await traitsOf(paths, signal);
   const versioned = all.filter(({ versioning }) => versioning !== 'off');
   const sentences = versioned.map((traits) => describeVersions(change, traits));
   const displaced = all.filter((traits) => traits.displaces !== 'nothing' && !isRefused(change, traits));
@@ -97,6 +107,24 @@ async function describe(change, paths, signal) {
   if (change === 'delete' && all.some(({ bucket, shared }) => bucket || shared))
     sentences.push('Permissions and bucket settings cannot be restored.');
   return { outcome: rest?.outcome ?? 'kept', text: [...new Set(sentences)].join(' ') };
+}
+
+/**
+ * Returns a warning if giving files these names, or taking the names from them, loses a version. No file is replaced,
+ * but while versioning is suspended, each change to a name removes its older null version.
+ * @param {string[]} paths At least one.
+ * @returns {Promise<string | undefined>}
+ */
+export async function findVersionLoss(paths) {
+  // The change itself reports why a path is inaccessible.
+  const found = await traitsOf(paths).catch(() => undefined);
+  const lost = found?.all.find(
+    ({ displaces, trash_replaced_s: periodS }) => periodS === 0 && displaces !== 'nothing' && displaces !== 'file',
+  );
+  return (
+    lost &&
+    `${NAME_LOSES_VERSION} This ${lost.displaces === 'older_version' ? 'affects' : 'may affect'} "${visible(lost.path)}".`
+  );
 }
 
 /**

@@ -179,9 +179,7 @@ const Panel = ({ all }) => {
     chosen.length > (isOpen ? 1 : 0) &&
     html`<div class="upload-bulk">
       <span>${text}</span>
-      ${actions.map(
-        ([action, verb]) => html`<${Button} small onClick=${() => act(action, chosen)}>${verb} all<//>`,
-      )}
+      ${actions.map(([action, verb]) => html`<${Button} small onClick=${() => act(action, chosen)}>${verb} all<//>`)}
     </div>`;
   // A button often disappears with the state that it changes, and the keyboard focus would be lost.
   const keepFocus = () => setTimeout(() => document.activeElement === document.body && element.current?.focus());

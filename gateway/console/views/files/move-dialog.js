@@ -6,6 +6,7 @@ import { html } from '../../lib/preact.js';
 import { BatchDialog } from './batch-dialog.js';
 import { FolderField } from './destination.js';
 import { joinPath, rename } from './entries.js';
+import { confirmVersionLoss } from './recovery.js';
 
 /** @type {(props: import('./batch-dialog.js').Batch) => View} */
 export const MoveDialog = (batch) => {
@@ -21,6 +22,8 @@ export const MoveDialog = (batch) => {
       if (batch.entries.every((entry) => destinationOf(entry, folder) === pathOf(entry))) {
         throw new Error('The selection is already in this folder. Enter another one.');
       }
+      const destinations = batch.entries.map((entry) => destinationOf(entry, folder));
+      await confirmVersionLoss(batch.entries.map(pathOf), destinations);
       return { folder };
     },
     apply: (entry, { folder }) => rename(pathOf(entry), destinationOf(entry, folder)),

@@ -6,7 +6,7 @@ import { plural } from '../../lib/format.js';
 import { nameOf } from '../../lib/paths.js';
 import { html } from '../../lib/preact.js';
 import { useQuery } from '../../lib/query.js';
-import { UNKNOWN_RECOVERY, loadRecovery } from '../../lib/recovery.js';
+import { UNKNOWN_RECOVERY, findVersionLoss, loadRecovery } from '../../lib/recovery.js';
 
 /** @type {(recovery: import('../../lib/recovery.js').Recovery) => View} */
 const notice = ({ outcome, text }) =>
@@ -36,4 +36,23 @@ export async function confirmReplace(paths, replace) {
       ${notice(recovery)}
     <//>`,
   );
+}
+
+/**
+ * Precedes a change that replaces no file. If it would lose a version, this asks, and throws unless the user agrees.
+ * @param {...string[]} groups Paths that get or lose a file, such as a move's sources and its destinations.
+ * @returns {Promise<void>}
+ */
+export async function confirmVersionLoss(...groups) {
+  const warning = (await Promise.all(groups.map(findVersionLoss))).find(Boolean);
+  if (!warning) return;
+  return new Promise((resolve, reject) => {
+    const agree = async () => resolve();
+    openDialog(
+      html`<${Dialog} title="Remove an older version" submit="Continue" danger onSubmit=${agree}>
+        <${Irreversible}>${warning}<//>
+      <//>`,
+      () => reject(new Error('Nothing was changed.')),
+    );
+  });
 }

@@ -7,6 +7,7 @@ import { nameOf, parentOf, pathOf } from '../../lib/paths.js';
 import { html } from '../../lib/preact.js';
 import { DestinationFields, destinationOf } from './destination.js';
 import { rename } from './entries.js';
+import { confirmVersionLoss } from './recovery.js';
 
 /** @type {(props: { entry: Api.Entry }) => View} */
 export const RenameDialog = ({ entry }) => {
@@ -16,6 +17,7 @@ export const RenameDialog = ({ entry }) => {
   const submit = async (fields) => {
     const to = await destinationOf(fields, initial, isFolder);
     if (to === from) return;
+    await confirmVersionLoss([from], [to]);
     await rename(from, to);
     toast(parentOf(to) === initial.folder ? `Renamed to "${nameOf(to)}".` : `Moved "${entry.name}".`);
   };

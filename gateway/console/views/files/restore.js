@@ -9,7 +9,7 @@ import { plural } from '../../lib/format.js';
 import { nameOf } from '../../lib/paths.js';
 import { html, useState } from '../../lib/preact.js';
 import { useQuery, useSettled } from '../../lib/query.js';
-import { RecoveryNotice } from './recovery.js';
+import { RecoveryNotice, confirmVersionLoss } from './recovery.js';
 
 /**
  * @param {Api.RestoreRequest} body
@@ -78,6 +78,7 @@ export const RestoreForm = ({ title, address, proposed, children }) => {
   const submit = async (fields) => {
     const existing = /** @type {Api.OnExisting} */ (fields.existing);
     const body = { from: address, to: await targetOf(fields.to, proposed), existing };
+    if (existing !== 'replace') await confirmVersionLoss([body.to]);
     report(await restore(body, 'Enter another, or choose to keep or replace its files.'), existing);
   };
   return html`

@@ -1,10 +1,11 @@
 // The marks and actions of buckets, shared entries and versioned files.
 
-import { Badge, Button } from '../../components/basics.js';
+import { Badge, Button, Notice } from '../../components/basics.js';
 import { openDialog } from '../../components/dialog.js';
 import { nameOf, pathOf } from '../../lib/paths.js';
 import { html } from '../../lib/preact.js';
 import { useQuery } from '../../lib/query.js';
+import { NAME_LOSES_VERSION } from '../../lib/recovery.js';
 import { loadTraits } from '../../lib/traits.js';
 import { BucketSettings } from '../bucket/settings.js';
 import { DeletedFiles, Versions } from './versions.js';
@@ -61,3 +62,12 @@ export const bucketButtons = (traits, canWrite) =>
   bucketItems(traits, canWrite).map(
     ({ text, icon, run }) => html`<${Button} key=${text} icon=${icon} onClick=${run}>${text}<//>`,
   );
+
+/**
+ * An upload to a free name has no dialog that could say this.
+ * @type {(traits?: Traits) => View}
+ */
+export const suspensionNotice = (traits) =>
+  traits?.versioning === 'suspended' &&
+  traits.trash_replaced_s === 0 &&
+  html`<${Notice} tone="warn">${NAME_LOSES_VERSION}<//>`;

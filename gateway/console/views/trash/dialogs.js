@@ -7,11 +7,12 @@ import { Pager } from '../../components/table.js';
 import { toast } from '../../components/toasts.js';
 import { call } from '../../lib/api.js';
 import { formatBytes, plural, visible } from '../../lib/format.js';
-import { nameOf, parentOf } from '../../lib/paths.js';
+import { nameOf, parentOf, pathOf } from '../../lib/paths.js';
 import { html } from '../../lib/preact.js';
 import { usePages, useQuery } from '../../lib/query.js';
 import { BatchDialog } from '../files/batch-dialog.js';
 import { iconOf } from '../files/entries.js';
+import { confirmVersionLoss } from '../files/recovery.js';
 import { RestoreForm, restore } from '../files/restore.js';
 import { Preview } from '../preview.js';
 import { AccessRow } from '../share/parts.js';
@@ -111,8 +112,12 @@ const RESTORE = {
 /** @type {(props: Batch) => View} */
 export const RestoreSelectionDialog = (batch) => {
   const newestFirst = batch.entries.toSorted((a, b) => itemOf(b).id - itemOf(a).id);
+  const prepare = async () => {
+    await confirmVersionLoss(newestFirst.map(pathOf));
+    return {};
+  };
   return html`
-    <${BatchDialog} ...${batch} entries=${newestFirst} action=${RESTORE}>
+    <${BatchDialog} ...${batch} entries=${newestFirst} action=${{ ...RESTORE, prepare }}>
       <${Notice}>Each item returns to its original path. If that path exists, the item stays in the trash.<//>
       ${GRANTS_NOTE}
     <//>
