@@ -68,8 +68,9 @@ async fn check_trash(browser: &Browser, api: &Api) {
     choose_action(browser, "<i>draft", "Restore").await;
     browser.press("Restore").await;
     browser.shows_in("dialog", &["<i>draft", "This path exists"]).await;
-    browser.run("document.querySelector('dialog select').value = 'replace'").await;
-    submit(browser, "Restore").await;
+    browser.click("dialog [value=replace]").await;
+    browser.shows_in("dialog", &["from the trash for 7 days"]).await;
+    submit(browser, "Restore and replace").await;
     assert_eq!(api.get("<i>draft").await.text(), "first");
     browser.shows_in("table", &["/<i>draft", "Overwritten"]).await;
     browser.press("Empty trash").await;
@@ -78,7 +79,7 @@ async fn check_trash(browser: &Browser, api: &Api) {
 }
 
 /// Drops a file or folder on the open folder, once the page knows that it may write there.
-async fn drop_on_folder(browser: &Browser, path: &Path) {
+pub(super) async fn drop_on_folder(browser: &Browser, path: &Path) {
     browser.shows_in("button", &["New folder"]).await;
     browser.drop_on("h1", path).await;
 }
@@ -174,6 +175,7 @@ async fn check_paging_and_search(browser: &Browser, api: &Api) {
 
 async fn check_selection(browser: &Browser, api: &Api) {
     api.put("many/z-img/event-100", "kept").await.ok();
+    browser.fill("Search by name", "").await;
     browser.refresh().await;
     browser.press("Select z-img").await;
     browser.press("Select event-000").await;
