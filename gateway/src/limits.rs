@@ -471,6 +471,8 @@ pub const S3_KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(500);
 pub const STATUS_TIMEOUT: Duration = Duration::from_secs(4);
 /// Maximum volume servers that one request for the status probes. Those that the masters miss come first.
 pub const STATUS_PROBED_SERVERS_MAX: usize = 64;
+/// Maximum machines that the reason for an outage names.
+pub const STATUS_NAMED_MACHINES_MAX: usize = 5;
 /// Pause between a gateway's probes of the filers.
 pub const TRAFFIC_PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// `/readyz?for=traffic` fails after this long without a serving filer. It outlasts a change of leader.

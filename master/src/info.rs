@@ -64,6 +64,8 @@ pub struct VolumeInfo {
     pub members: Vec<MemberInfo>,
     /// The largest file size that a replica last reported. 0 if unknown.
     pub size_bytes: u64,
+    /// While no replica is reported: the size that a dead server last reported. Otherwise 0.
+    pub offline_size_bytes: u64,
     /// The highest needle count that a replica last reported.
     pub needles: u64,
     /// The most reclaimable bytes that a replica last reported.

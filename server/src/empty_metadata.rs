@@ -212,6 +212,7 @@ mod tests {
             state: VolumeState::Writable,
             members: Vec::new(),
             size_bytes: 4096,
+            offline_size_bytes: 0,
             needles,
             garbage_bytes: 0,
             collection: String::new(),

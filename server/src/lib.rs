@@ -16,7 +16,6 @@ mod gauges;
 pub mod key_origin;
 mod limited_disk;
 mod limits;
-pub mod machine_address;
 mod mounts;
 pub mod open_files;
 mod process;

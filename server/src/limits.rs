@@ -58,10 +58,6 @@ pub const SETTINGS_BYTES_MAX: u64 = MIB as u64;
 
 // ---- tier directories ----
 
-/// The most directories of one tier in a process.
-pub const TIER_DIRECTORIES_MAX: usize = 64;
-/// The distance between the ports of a tier's directories. It skips the customary ports of other roles.
-pub const DIRECTORY_PORT_STEP: usize = 200;
 /// The longest host name that a directory reports.
 pub const HOST_BYTES_MAX: usize = 255;
 /// The pause between two checks of a disk.

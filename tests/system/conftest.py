@@ -143,7 +143,8 @@ def browser(tmp_path):
         "--disable-dev-shm-usage",
         "--disable-background-networking",
     ]
-    arguments.append("--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1")
+    # The second range is that of the machines in network namespaces.
+    arguments.append("--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE 198.18.*.2")
     # Chromium does not start as root with its sandbox.
     arguments += ["--no-sandbox"] if os.geteuid() == 0 else []
 

@@ -21,6 +21,7 @@ from machines.expectations import SETTLE_SECONDS, wait_for
 from machines.faults import FAULTS, SLOW_SYNC_SECONDS, drop_calls
 from machines.layout import Form
 from machines.load import Load
+from machines.overview import Overview
 from machines.workloads import Stock
 from observed import eventually
 from servers import ROOT, hay_binary
@@ -33,6 +34,8 @@ OLD_BINARY = Path(os.environ.get("HAY_OLD_BINARY") or ROOT / ".cache/old-hay").r
 KILL_ROUNDS = int(os.environ.get("HAY_ROUNDS", "6"))
 # Long enough for a leader to stand down, and for the election.
 EQUALLY_SLOW_SECONDS = 20
+# Longer than the console waits for a response, and then for its next check of the connection.
+CONSOLE_OUTAGE_SECONDS = 40
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -118,6 +121,34 @@ def test_one_faulty_machine(fault, new_cluster, rows):
     faulty_stall = report.faulty_stall(load, faulty, start, end)
     rows.append(report.Row(cluster.form.value, fault.name, stalls, faulty_stall, load.verify(), problems))
     assert not problems, "\n".join(problems)
+
+
+def test_the_overview_names_the_machines_that_are_off(new_cluster, request):
+    cluster = new_cluster("overview")
+    Stock(cluster).write()
+    second = max(cluster.machines, key=lambda machine: machine.volume_bytes())
+    first, third = cluster.others(second)
+    # The browser must start after the cluster, to be in the router's namespace.
+    overview = Overview(request.getfixturevalue("browser"), cluster, first)
+    assert not wait_for(cluster, lambda: overview.unmet("Healthy"))
+
+    cluster.switch_off(second)
+    words = [f"Machine {second.address} is down", "another machine", "replace-machine"]
+    assert not wait_for(cluster, lambda: overview.unmet("Degraded", *words))
+    text = cluster.hay(first, "cluster status").stdout
+    assert f"degraded: machine {second.address} is down" in text and "helm" not in text, text
+
+    cluster.switch_off(third)
+    words = ["quorum", second.address, third.address]
+    assert not wait_for(cluster, lambda: overview.unmet("Critical", *words))
+    end = time.monotonic() + CONSOLE_OUTAGE_SECONDS
+    while time.monotonic() < end:
+        assert not overview.unmet("Critical", *words)
+        time.sleep(expectations.POLL_SECONDS)
+
+    cluster.heal()
+    cluster.wait_until_healthy()
+    assert not wait_for(cluster, lambda: overview.unmet("Healthy"))
 
 
 def test_equally_slow_disks_cause_no_election(new_cluster, rows):

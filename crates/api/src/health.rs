@@ -49,6 +49,11 @@ impl ClusterStatus {
         self.health_reasons.insert(0, format!("writes are refused: {cause}"));
     }
 
+    /// Whether the server with this address is on a machine that is down.
+    pub fn is_in_outage(&self, address: &str) -> bool {
+        self.outage.iter().flat_map(|outage| &outage.addresses).any(|down| down == address)
+    }
+
     fn critical_reasons(&self) -> Vec<String> {
         let not_ready = self.not_ready.iter().map(|role| format!("{} not ready: {}", role.role, role.reason));
         let unreadable = self.degraded.then(|| "some data is unreadable; see the warnings".to_owned());
@@ -57,20 +62,24 @@ impl ClusterStatus {
 
     fn degraded_reasons(&self) -> Vec<String> {
         let mut reasons = Vec::new();
-        if let Some(count @ 1..) = self.volumes.as_ref().and_then(|counts| counts.under_replicated) {
+        // The effects of an outage include the under-replicated volumes.
+        if let Some(outage) = &self.outage {
+            reasons.push(outage.reason.clone());
+        } else if let Some(count @ 1..) = self.volumes.as_ref().and_then(|counts| counts.under_replicated) {
             reasons.push(format!("{} under-replicated", pluralize(count.into(), "volume is", "volumes are")));
         }
         // Only the masters' leader knows which servers are alive.
         let servers = || self.nodes.iter().flatten().filter(|server| server.alive.is_some());
-        let mut silent =
-            servers().filter(|server| server.volumes.max(server.shards) > Some(0) && is_silent(server));
+        let mut silent = servers()
+            .filter(|server| server.volumes.max(server.shards) > Some(0) && is_silent(server))
+            .filter(|server| !self.is_in_outage(&server.address));
         let is_unchecked = self.volumes.as_ref().is_some_and(|counts| counts.under_replicated.is_none());
         if let Some(VolumeServer { address, .. }) = silent.next() {
             reasons.push(match silent.count() {
                 0 => format!("volume server {address} is not reporting"),
                 others => format!("volume server {address} and {others} more are not reporting"),
             });
-        } else if is_unchecked && servers().next().is_some() {
+        } else if is_unchecked && self.outage.is_none() && servers().next().is_some() {
             reasons.push("the masters have not checked all volumes yet".to_owned());
         }
         if self.losses.as_ref().is_some_and(|losses| losses.is_auditing()) {
@@ -78,6 +87,7 @@ impl ClusterStatus {
         }
         for (role, members) in [("master", &self.masters), ("filer", &self.filers)] {
             let absent = members.iter().flatten().filter(|member| member.voter && member.problem.is_some());
+            let absent = absent.filter(|member| !self.is_in_outage(&member.address));
             reasons.extend(absent.map(|member| format!("{role} {} is not available", member.address)));
         }
         if let Some(backups) = self.backups.as_ref().filter(|backups| backups.overdue) {
@@ -157,6 +167,20 @@ mod tests {
             assert_eq!(reasons, Vec::from_iter(reason));
             assert_eq!(health, reason.map_or(Health::Healthy, |_| Health::Degraded));
         }
+    }
+
+    #[test]
+    fn outage_replaces_the_reasons_of_its_own_servers() {
+        let outage = |address: &str| {
+            json!({
+                "reason": "down", "machines": [], "addresses": [address], "effects": [], "next_step": "", "symptoms": [],
+            })
+        };
+        let reasons = |address| {
+            assess(json!({ "outage": outage(address), "volumes": volumes(2), "filers": absent(true) })).1
+        };
+        assert_eq!(reasons("f:1"), ["down"]);
+        assert_eq!(reasons("g:1"), ["down", "filer f:1 is not available"]);
     }
 
     #[test]

@@ -36,13 +36,30 @@ pub struct NotReady {
 pub struct Survival {
     /// Whether all reads and writes would continue after the failure of any one machine.
     pub any_one_machine: bool,
-    /// Whether all masters, filers and volume servers run on one machine. Otherwise `risks` are also warnings.
+    /// Whether all masters, filers and volume servers run on one machine. Otherwise `risks` are also warnings, or
+    /// symptoms of the `outage`.
     pub single_machine: bool,
     /// What would be unreadable or unwritable, each with its remedy.
     pub risks: Vec<String>,
     /// Number of volumes that the failure of one machine would make unreadable.
     #[serde(default)]
     pub exposed_volumes: u32,
+}
+
+/// The machines that have a vote or data, and on which no master, filer or volume server answers.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Outage {
+    /// Its entry in `health_reasons`, such as "machine 10.0.0.3 is down".
+    pub reason: String,
+    /// The host of each machine, with its port if several machines share the host.
+    pub machines: Vec<String>,
+    /// The addresses of their masters, filers and volume servers.
+    pub addresses: Vec<String>,
+    /// What the outage does to the store.
+    pub effects: Vec<String>,
+    pub next_step: String,
+    /// What the other servers report about the outage. These lines are left out of `warnings`.
+    pub symptoms: Vec<String>,
 }
 
 /// An overview of the cluster.
@@ -87,6 +104,9 @@ pub struct ClusterStatus {
     /// Null while the leader of the masters or filers does not answer, or has not checked all volumes.
     #[serde(default)]
     pub survival: Option<Survival>,
+    /// Null unless a whole machine is known to be down.
+    #[serde(default)]
+    pub outage: Option<Outage>,
 }
 
 /// The status of the gateway that served the request.
@@ -155,6 +175,10 @@ pub struct VolumeServer {
     pub shards: Option<u32>,
     /// Why no new volumes are placed on the server, or null if they can be.
     pub no_new_volumes: Option<String>,
+    /// The entry in `--peers` of the server's machine, if that also has a voting master or filer. A drain does not
+    /// move the votes; `hay cluster remove-machine` does.
+    #[serde(default)]
+    pub voting_machine: Option<String>,
 }
 
 /// The status of the leading filer.

@@ -42,6 +42,7 @@ pub struct Volume {
     pub state: VolumeState,
     /// The volume's replicas. Those of an erasure-coded volume hold only its index.
     pub members: Vec<Replica>,
+    /// The last known size. 0 if no server has reported the volume to the leading master.
     pub size_bytes: u64,
     pub needles: u64,
     /// Bytes of deleted needles, which compaction would reclaim.

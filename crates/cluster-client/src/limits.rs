@@ -13,6 +13,13 @@ pub const VOLUME_JOB_REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for each of the two probes of a volume server.
 pub const VOLUME_PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
+// ---- addresses of volume servers ----
+
+/// The most directories of one tier in a process.
+pub const TIER_DIRECTORIES_MAX: usize = 64;
+/// The distance between the ports of a tier's directories. It skips the customary ports of other roles.
+pub const DIRECTORY_PORT_STEP: usize = 200;
+
 // ---- clients of the internal services ----
 
 /// Maximum number of volume servers that one client tracks.

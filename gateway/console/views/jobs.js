@@ -41,7 +41,7 @@ export const Jobs = () => {
           : html`<${Card} title="Repair" flush>${loaded(status, () => null)}<//>`
       }
       <${Compactions} servers=${background.data?.servers ?? []} />
-      <${Drains} drains=${status.data?.maintenance?.drains ?? []} />
+      <${Drains} drains=${status.data?.maintenance?.drains ?? []} nodes=${status.data?.nodes ?? []} />
       <${Card} title="Moves" description=${moves.data?.more && 'More moves are in progress than are listed.'} flush>
         ${loaded(moves, ({ jobs }) => movesTable(jobs, noMoves))}
       <//>

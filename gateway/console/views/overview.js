@@ -5,6 +5,7 @@ import { loaded } from '../components/states.js';
 import { ApiError, call } from '../lib/api.js';
 import { formatDuration, plural } from '../lib/format.js';
 import { html } from '../lib/preact.js';
+import { probe } from '../lib/probe.js';
 import { useQuery } from '../lib/query.js';
 import { Name } from '../components/basics.js';
 import { DeletedSpace } from './overview/deleted-space.js';
@@ -41,15 +42,13 @@ async function load(signal) {
   } catch (error) {
     if (!(error instanceof ApiError) || ![503, 504].includes(error.status)) throw error;
     // The status needs a filer to check the token. The public readiness check tells an outage from an overload.
-    const isDown = await call('GET /readyz', { signal }).then(
-      () => false,
-      (failure) => failure.status === 503,
-    );
-    if (!isDown) throw error;
-    const advice = error.message;
+    /** @type {Api.Readiness | undefined} */
+    const readiness = await (await probe('readyz'))?.json();
+    if (readiness?.ready !== false) throw error;
+    const details = readiness.not_ready.map(([, reason]) => reason);
     return {
       status: null,
-      findings: [{ tone: 'bad', title: 'The cluster is not ready', advice, action: GUIDES.quorum }],
+      findings: [{ tone: 'bad', title: 'The cluster is not ready', details, action: GUIDES.quorum }],
     };
   }
 }

@@ -31,7 +31,7 @@ pub(crate) fn coverage_warning(cluster: &ClusterStatus) -> Option<String> {
     })
 }
 
-fn is_reporting(server: &NodeStatus) -> bool {
+pub(crate) fn is_reporting(server: &NodeStatus) -> bool {
     server.last_heard_ms_ago.is_some_and(|ms| u128::from(ms) < HEARTBEAT_DISCONNECT_GRACE.as_millis())
 }
 

@@ -26,6 +26,8 @@ use crate::limits::{COLLECTION_LATE_AFTER, STATUS_TIMEOUT};
 use crate::message::reply::HttpError;
 use crate::message::reply::cluster::raft_member_json;
 use crate::message::reply::losses::{loss_warnings, losses_json};
+use crate::message::reply::machines::machines;
+use crate::message::reply::outage::{Context, take_outage};
 use crate::message::reply::status::{
     filer_status_json, master_status_json, offsite_status_json, volume_counts_json, volume_server_json,
 };
@@ -151,9 +153,21 @@ pub(crate) async fn cluster_status(
         Some(survival_json(&volumes, &cluster.masters, &filer.filers, &addresses))
     });
     let (survival, risks) = survival.unzip();
-    for warning in link_warnings.into_iter().chain(risks.unwrap_or_default()) {
+    for warning in link_warnings.iter().cloned().chain(risks.unwrap_or_default()) {
         warnings.get_or_insert_default().push(warning);
     }
+    let machines =
+        cluster.zip(filer).map(|(cluster, filer)| machines(cluster, &filer.filers)).unwrap_or_default();
+    // The warnings about lost data come later, so an outage never takes them.
+    let outage = cluster.filter(|cluster| !cluster.servers_unknown).and_then(|cluster| {
+        let context = Context {
+            link_warnings: &link_warnings,
+            risks: survival.as_ref().map_or(&[], |survival| &survival.risks),
+            under_replicated: cluster.volumes_under_replicated,
+            garbage_problem: &filer?.garbage.problem,
+        };
+        take_outage(&machines, &context, warnings.as_mut()?)
+    });
     // A filer that is read-only or has no masters keeps no record.
     let keeps_none =
         |failure: &&Failure| matches!(failure.code, ErrorCode::PreconditionFailed | ErrorCode::Forbidden);
@@ -213,8 +227,9 @@ pub(crate) async fn cluster_status(
         replicas: cluster.map(|status| status.replicas),
         masters: cluster.map(|status| status.masters.iter().map(raft_member_json).collect()),
         filers: filer.map(|status| status.filers.iter().map(raft_member_json).collect()),
-        nodes: cluster
-            .map(|status| status.nodes.iter().map(|node| volume_server_json(node, status)).collect()),
+        nodes: cluster.map(|status| {
+            status.nodes.iter().map(|node| volume_server_json(node, status, &machines)).collect()
+        }),
         volumes: cluster.map(volume_counts_json),
         master: cluster.map(master_status_json),
         filer: filer.map(filer_status_json),
@@ -225,6 +240,7 @@ pub(crate) async fn cluster_status(
         },
         server_usage,
         survival,
+        outage,
     };
     if filer.is_some_and(|filer| is_metadata_unprotected(&status, filer)) {
         status.warnings.get_or_insert_default().push(UNPROTECTED_METADATA_WARNING.to_owned());

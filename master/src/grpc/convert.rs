@@ -266,6 +266,7 @@ pub(super) fn encode_volume(volume: VolumeInfo) -> v1::VolumeRecord {
         state: v1::VolumeState::from(volume.state).into(),
         members: members.collect(),
         size_bytes: volume.size_bytes,
+        offline_size_bytes: volume.offline_size_bytes,
         needles: volume.needles,
         garbage_bytes: volume.garbage_bytes,
         collection: volume.collection,

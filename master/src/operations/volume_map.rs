@@ -18,6 +18,19 @@ const UNRECONCILED_PROBLEM: &str =
 /// The problem text shown for a replica that its server does not report.
 const MISSING_PROBLEM: &str = "the server has lost this volume or cannot open it; see its log";
 
+/// The bytes of a replica, or of its objects in the bucket, and how many of them are garbage.
+fn size_and_garbage(report: &VolumeReport, volume: &Volume) -> (u64, u64) {
+    match &report.tiering.bucket {
+        Some(bucket) if bucket.stored_bytes > 0 => {
+            (bucket.stored_bytes, bucket.stored_bytes.saturating_sub(bucket.live_bytes))
+        }
+        // The garbage behind the stubs is not known yet, so a compaction must not skip the volume.
+        _ if volume.class.tier.holds_stubs() => (report.size_bytes, report.garbage_bytes.max(1)),
+        // The reported garbage is rounded up.
+        _ => (report.size_bytes, report.garbage_bytes.min(report.size_bytes)),
+    }
+}
+
 /// Describes a replica's problem for operators, if it has one.
 fn problem(report: &VolumeReport, volume: &Volume) -> Option<String> {
     let damage = (report.damaged > 0).then(|| {
@@ -140,17 +153,11 @@ impl MasterCore {
         // Only the leader receives heartbeats, so a follower reports every server as alive.
         let is_leader = self.group.leading().borrow().is_some();
         let reports = || volume.members.iter().filter_map(|member| live.report(member.node, id, now));
-        let sizes = || {
-            reports().map(|report| match &report.tiering.bucket {
-                Some(bucket) if bucket.stored_bytes > 0 => {
-                    (bucket.stored_bytes, bucket.stored_bytes.saturating_sub(bucket.live_bytes))
-                }
-                // The garbage behind the stubs is not known yet, so a compaction must not skip the volume.
-                _ if volume.class.tier.holds_stubs() => (report.size_bytes, report.garbage_bytes.max(1)),
-                // The reported garbage is rounded up.
-                _ => (report.size_bytes, report.garbage_bytes.min(report.size_bytes)),
-            })
-        };
+        let sizes = || reports().map(|report| size_and_garbage(report, volume));
+        let is_offline = reports().next().is_none();
+        let offline_members =
+            volume.members.iter().filter(|member| is_offline && !live.alive(member.node, now));
+        let last_reports = offline_members.filter_map(|member| live.node(member.node)?.volumes.get(id));
         let view = self.view(state, live);
         let divergent = divergent(&view, id, volume);
         // Each replica of a mixed volume may hold needles that no other has, until they are reconciled.
@@ -184,6 +191,10 @@ impl MasterCore {
             state: volume.state,
             members: members.collect(),
             size_bytes: sizes().map(|(size, _)| size).max().unwrap_or(0),
+            offline_size_bytes: last_reports
+                .map(|report| size_and_garbage(report, volume).0)
+                .max()
+                .unwrap_or(0),
             needles: reports().map(|report| report.needles).max().unwrap_or(0),
             garbage_bytes: sizes().map(|(_, garbage)| garbage).max().unwrap_or(0),
             collection: volume.class.collection.clone(),

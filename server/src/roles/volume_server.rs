@@ -6,8 +6,8 @@ use std::sync::Arc;
 use anyhow::{Context, ensure};
 use futures::FutureExt;
 use futures::future::{join_all, select_all};
-use hay_cluster_client::Peers;
 use hay_cluster_client::group::{Members, masters};
+use hay_cluster_client::{DIRECTORY_PORT_STEP, Peers};
 use hay_common::address::parse_listen_address;
 use hay_common::limits::COMPACT_GARBAGE_PERCENT;
 use hay_common::tiers::{Erasure, Tier};
@@ -24,7 +24,6 @@ use super::start::{Environment, run_with_disks};
 use super::upgrade;
 use crate::directory::DataDirectory;
 use crate::flags::VaryingSetting;
-use crate::limits::DIRECTORY_PORT_STEP;
 use crate::signals::ShutdownSignals;
 use crate::tiers::{
     BucketAccessFlag, FailureDomain, Layout, Purpose, ServerConnections, ServerSlot, SharedConfig, TIERING,

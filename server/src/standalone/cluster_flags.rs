@@ -2,8 +2,9 @@
 
 use std::path::PathBuf;
 
+use hay_cluster_client::machine_address::MachineAddress;
+
 use crate::flags::VaryingSetting;
-use crate::machine_address::MachineAddress;
 
 pub(super) const HEADING: &str = "Cluster";
 

@@ -4,6 +4,7 @@ use std::path::{Component, Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
 use hay_bucket::{Access, BucketConfig};
+use hay_cluster_client::TIER_DIRECTORIES_MAX;
 use hay_common::disk::{Disk, RealDisk};
 use hay_common::ids::ClusterId;
 use hay_common::limits::{FREE_SPACE_RESERVE_BYTES, VOLUME_HEADROOM_BYTES};
@@ -17,7 +18,7 @@ use super::{CODED, COLD, PROMOTED, VOLUME};
 use crate::limits::{
     LIMITED_RESERVE_BYTES_MIN, LIMITED_RESERVE_CAP_DIVISOR, LIMITED_RESERVE_DIVISOR,
     NEW_VOLUME_SPACE_BYTES_MIN, NEW_VOLUME_SPACE_DIVISOR, PROMOTED_BYTES_MIN, PROMOTED_PERCENT,
-    TIER_DIRECTORIES_MAX, TIER_VOLUMES_BYTES_MIN,
+    TIER_VOLUMES_BYTES_MIN,
 };
 
 /// The validated tiers of one process. All paths are absolute and free of symbolic links.

@@ -89,7 +89,7 @@ class Machine:
 
 @dataclass
 class Status:
-    # The reasons for the health state and the warnings, or else the error.
+    # The reasons for the health state, the warnings and an outage's symptoms, or else the error.
     lines: list[str]
     # The address of each group's leader, by role, if it is known.
     leaders: dict[str, str] = field(default_factory=dict)
@@ -274,7 +274,8 @@ class Cluster:
             return Status([f"status {response.status_code}: {response.text}"])
         # A list is null while its source does not answer.
         body = {name: value for name, value in response.json().items() if value is not None}
-        status = Status([*body.get("health_reasons", []), *body.get("warnings", [])])
+        symptoms = body.get("outage", {}).get("symptoms", [])
+        status = Status([*body.get("health_reasons", []), *body.get("warnings", []), *symptoms])
         for role in ("master", "filer"):
             for member in body.get(f"{role}s", []):
                 if member["leader"]:

@@ -74,6 +74,7 @@ class Router:
         self._addresses: list[str] = []
         with open("/proc/sys/net/ipv4/ip_forward", "w") as setting:
             setting.write("1")
+        self._namespace.run("ip link set lo up")
         self._namespace.run("nft add table ip faults")
         self._namespace.run("nft add chain ip faults drops { type filter hook prerouting priority 0 ; }")
 

@@ -1,6 +1,7 @@
 //! `hay cluster drain`.
 
 use clap::Args;
+use hay_api::VolumeServer;
 use hay_command::{CommandError, Context, Exit};
 use hay_common::error::ErrorCode;
 use hay_common::limits::HEARTBEAT_TIMEOUT;
@@ -8,6 +9,7 @@ use hay_common::maintenance::Drain;
 use hay_common::shell;
 use hay_common::units::{format_bytes, pluralize};
 
+use super::health::voter_notice;
 use crate::admin::follow::{Poll, Remaining, Work, follow};
 use crate::support::display::{print_unsorted, text};
 
@@ -47,28 +49,44 @@ pub async fn drain(args: DrainArgs, context: Context) -> Result<Exit, CommandErr
     if !(args.cancel || args.dry_run || args.no_wait) && drain.volumes > 0 {
         drain = wait(&drain, &args.volume_server, &context).await?;
     }
+    let notice = if args.cancel { None } else { voter_notice(&drain, &servers_for_notices(&context).await) };
     print_unsorted(context.out, &drain, |drain| {
         let held = held(drain);
         let problem = drain.problem.as_ref().map(|problem| format!("\nwaiting: {}", text(problem)));
         let problem = problem.unwrap_or_default();
+        let voter = notice.as_ref().map(|notice| format!("\nNote that {notice}.")).unwrap_or_default();
+        let word = shell::word(&args.volume_server);
         match (args.cancel, args.dry_run) {
             (true, true) => format!("would stop draining volume server {name}, which holds {held}"),
             (true, false) => {
                 format!("volume server {name} is in normal service, not draining; it holds {held}")
             }
-            (false, true) => format!("would move {held} off volume server {name}{problem}"),
+            (false, true) => format!("would move {held} off volume server {name}{problem}{voter}"),
             (false, false) if drain.volumes > 0 => {
-                format!("moving {held} off volume server {name}; see `hay cluster maintenance`{problem}")
+                format!(
+                    "moving {held} off volume server {name}; see `hay cluster maintenance`{problem}{voter}"
+                )
             }
+            (false, false) if notice.is_some() => format!(
+                "volume server {name} is empty and gets no new volumes{voter}\n\
+                 To use it again, run `hay cluster drain {word} --cancel`."
+            ),
             (false, false) => format!(
                 "volume server {name} is empty and gets no new volumes\n\
                  To remove it, stop it, wait {} s, and run `hay cluster forget-server {word}`.\n\
                  To use it again, run `hay cluster drain {word} --cancel`.",
-                HEARTBEAT_TIMEOUT.as_secs(),
-                word = shell::word(&args.volume_server)
+                HEARTBEAT_TIMEOUT.as_secs()
             ),
         }
     })
+}
+
+/// The volume servers, for [`voter_notice`]. JSON output has no notice, and no command fails for lack of one.
+pub(super) async fn servers_for_notices(context: &Context) -> Vec<VolumeServer> {
+    if context.out.json() {
+        return Vec::new();
+    }
+    context.client.cluster_status().await.ok().and_then(|status| status.nodes).unwrap_or_default()
 }
 
 /// For example, "3 volumes (2.0 GiB)".

@@ -15,6 +15,14 @@ pub(super) fn state_lines(health: api::Health, reasons: &[String]) -> Vec<String
     [first].into_iter().chain(reasons.map(|reason| format!("{INDENT}{reason}"))).collect()
 }
 
+pub(super) fn outage_lines(outage: &api::Outage) -> [String; 2] {
+    let effects: Vec<_> = outage.effects.iter().map(|effect| escape_controls(effect)).collect();
+    [
+        format!("effects     {}", effects.join(&format!("\n{INDENT}"))),
+        format!("next step   {}", escape_controls(&outage.next_step)),
+    ]
+}
+
 pub(super) fn survival_line(survival: &api::Survival) -> String {
     let text = match (survival.any_one_machine, survival.single_machine) {
         (true, _) => "the failure of any one machine",
@@ -24,7 +32,7 @@ pub(super) fn survival_line(survival: &api::Survival) -> String {
     format!("survives    {text}")
 }
 
-pub(super) fn maintenance_lines(status: &MaintenanceStatus) -> Vec<String> {
+pub(super) fn maintenance_lines(status: &MaintenanceStatus, servers: &[api::VolumeServer]) -> Vec<String> {
     let window = status.window.remaining_ms.map(|remaining_ms| {
         format!("maintenance absent servers are not replaced for another {}", format_duration(remaining_ms))
     });
@@ -33,7 +41,7 @@ pub(super) fn maintenance_lines(status: &MaintenanceStatus) -> Vec<String> {
         let volumes = pluralize(status.surplus_volumes.into(), "volume has", "volumes have");
         format!("surplus     {volumes} replicas that are yet to be removed")
     });
-    let drains = status.drains.iter().map(drain_line);
+    let drains = status.drains.iter().map(|drain| drain_line(drain, servers));
     repair_line(&status.repair)
         .into_iter()
         .chain(window)
@@ -61,10 +69,20 @@ fn repair_line(repair: &RepairProgress) -> Option<String> {
     Some(with_problem(line, repair.problem.as_deref().or(manual)))
 }
 
-fn drain_line(drain: &Drain) -> String {
-    let progress = match drain.volumes {
-        0 => "is empty and can be stopped".to_owned(),
-        volumes => {
+/// Warns that the drained server's machine cannot simply be stopped, if it is a voter.
+pub(super) fn voter_notice(drain: &Drain, servers: &[api::VolumeServer]) -> Option<String> {
+    let machine = servers.iter().find(|server| server.node == drain.node)?.voting_machine.as_ref()?;
+    Some(format!(
+        "its machine is also a voter; before you stop it for good, run `hay cluster remove-machine {}`",
+        escape_controls(machine)
+    ))
+}
+
+fn drain_line(drain: &Drain, servers: &[api::VolumeServer]) -> String {
+    let progress = match (drain.volumes, voter_notice(drain, servers)) {
+        (0, Some(notice)) => format!("is empty, but {notice}"),
+        (0, None) => "is empty and can be stopped".to_owned(),
+        (volumes, _) => {
             let volumes = pluralize(volumes.into(), "volume", "volumes");
             format!("still holds {volumes} ({})", format_bytes(drain.bytes))
         }
@@ -133,11 +151,11 @@ mod tests {
         }));
         let repair = "repair      1 running, 4 waiting; 1.0 KiB copied, 2.0 KiB to go";
         let drain = "drain       a:1 still holds 2 volumes (0 B)\n            no space";
-        assert_eq!(maintenance_lines(&status), [repair, drain]);
+        assert_eq!(maintenance_lines(&status, &[]), [repair, drain]);
         status.repair.automatic = false;
-        assert!(maintenance_lines(&status)[0].ends_with("run `hay volume repair --all`"));
+        assert!(maintenance_lines(&status, &[])[0].ends_with("run `hay volume repair --all`"));
         (status.repair.running, status.repair.waiting) = (0, 0);
-        assert_eq!(maintenance_lines(&status), [drain]);
+        assert_eq!(maintenance_lines(&status, &[]), [drain]);
     }
 
     #[test]

@@ -7,6 +7,7 @@ use hay_command::{CommandError, Context, Exit};
 use hay_common::limits::MAINTENANCE_WINDOW_MAX;
 use hay_common::units::{format_duration, parse_duration};
 
+use super::drain::servers_for_notices;
 use super::health::maintenance_lines;
 use crate::support::display::print_unsorted;
 
@@ -43,7 +44,8 @@ fn window_length(text: &str) -> Result<Duration, String> {
 pub async fn maintenance_window(args: WindowArgs, context: Context) -> Result<Exit, CommandError> {
     if args.length.is_none() && !args.end {
         let status = context.client.cluster_maintenance().await?;
-        return print_unsorted(context.out, &status, |status| match maintenance_lines(status) {
+        let servers = if status.drains.is_empty() { Vec::new() } else { servers_for_notices(&context).await };
+        return print_unsorted(context.out, &status, |status| match maintenance_lines(status, &servers) {
             lines if lines.is_empty() => {
                 "no maintenance window is open, and no repair or drain is in progress".into()
             }

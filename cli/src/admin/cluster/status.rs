@@ -7,7 +7,7 @@ use hay_common::text::escape_controls;
 use hay_common::units::{format_bytes, format_duration, format_time, pluralize};
 use hay_http_client::ApiError;
 
-use super::health::{backup_line, maintenance_lines, offsite_line, state_lines, survival_line};
+use super::health::{backup_line, maintenance_lines, offsite_line, outage_lines, state_lines, survival_line};
 use super::members::lag;
 use super::space::space_lines;
 use crate::limits::{STATUS_OUTAGE_WAIT, STATUS_SAVINGS_WAIT};
@@ -115,13 +115,16 @@ fn status_text(status: &api::ClusterStatus, savings: Option<api::Savings>) -> St
 }
 
 fn summary(status: &api::ClusterStatus) -> Vec<String> {
-    let survival = status.survival.as_ref();
+    // The effects of an outage include its risks.
+    let survival = status.survival.as_ref().filter(|_| status.outage.is_none());
+    let servers = status.nodes.as_deref().unwrap_or_default();
     let counts = status.volumes.as_ref();
     let states = counts.map(|counts| {
         format!("{} writable, {} sealed, {} being created", counts.writable, counts.sealed, counts.creating)
     });
     let mut lines = state_lines(status.health.unwrap_or(api::Health::Critical), &status.health_reasons);
-    lines.extend(status.maintenance.iter().flat_map(maintenance_lines));
+    lines.extend(status.outage.iter().flat_map(outage_lines));
+    lines.extend(status.maintenance.iter().flat_map(|work| maintenance_lines(work, servers)));
     lines.extend([
         format!("cluster     {}", optional(status.cluster)),
         format!("durability  {}", optional(status.durability.as_ref())),
@@ -153,7 +156,8 @@ fn summary(status: &api::ClusterStatus) -> Vec<String> {
         status.warnings.iter().flatten().map(|warning| format!("warning     {}", escape_controls(warning))),
     );
     for (group, members) in [("masters", &status.masters), ("filers", &status.filers)] {
-        lines.extend(members.iter().flatten().filter_map(|member| {
+        let members = members.iter().flatten().filter(|member| !status.is_in_outage(&member.address));
+        lines.extend(members.filter_map(|member| {
             let problem = escape_controls(member.problem.as_deref()?);
             Some(format!("warning     {group}: {} is not responding: {problem}", text(&member.address)))
         }));

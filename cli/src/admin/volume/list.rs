@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::maintenance::{recent_jobs, status_lines};
 use crate::admin::coding;
-use crate::support::display::{optional, print, table, text, variant_name};
+use crate::support::display::{optional, optional_size, print, table, text, variant_name};
 use crate::support::paging::next_volume_cursor;
 
 /// The values of `--tier`.
@@ -78,7 +78,7 @@ fn row(volume: &api::Volume) -> [String; 9] {
         variant_name(volume.state),
         text(volume.epoch),
         text(volume.needles),
-        format_bytes(volume.size_bytes),
+        size_text(volume),
         format_bytes(volume.garbage_bytes),
         text(&volume.tier),
         match &volume.coding {
@@ -120,7 +120,7 @@ pub async fn volume_show(id: u32, context: Context) -> Result<Exit, CommandError
         ("collection", text(&volume.collection)),
         ("needles", text(volume.needles)),
         ("read-only", optional(volume.read_only_reason.as_ref())),
-        ("size", format_bytes(volume.size_bytes)),
+        ("size", size_text(&volume)),
         ("garbage", garbage_text(&volume)),
     ];
     let mut lines: Vec<String> =
@@ -139,6 +139,11 @@ pub async fn volume_show(id: u32, context: Context) -> Result<Exit, CommandError
     let job_lines = jobs.iter().flat_map(|(job, statuses)| status_lines(*job, statuses));
     lines.extend(job_lines.map(|line| format!("background  {line}")));
     print(context.out, &result, |_| lines.join("\n"))
+}
+
+/// A reported size is never zero, because it includes the superblock.
+fn size_text(volume: &api::Volume) -> String {
+    optional_size(Some(volume.size_bytes).filter(|bytes| *bytes > 0))
 }
 
 /// Formats the amount of garbage in a volume, with its percentage.

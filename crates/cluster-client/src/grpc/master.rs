@@ -226,6 +226,7 @@ fn volume(record: v1::VolumeRecord) -> Result<VolumeInfo, ConvertError> {
         state: volume_state("volume_record.state", record.state)?,
         members: record.members.into_iter().map(member).collect::<Result<_, _>>()?,
         size_bytes: record.size_bytes,
+        offline_size_bytes: record.offline_size_bytes,
         needles: record.needles,
         garbage_bytes: record.garbage_bytes,
         collection: record.collection,

@@ -69,6 +69,8 @@ pub struct VolumeInfo {
     pub members: Vec<VolumeMember>,
     /// Bytes in use, as last reported.
     pub size_bytes: u64,
+    /// While no replica is reported: the size that a dead server last reported. Otherwise 0.
+    pub offline_size_bytes: u64,
     /// Number of needles, as last reported.
     pub needles: u64,
     /// Bytes that compaction could reclaim, as last reported.

@@ -66,6 +66,7 @@ mod tests {
             state: VolumeState::Sealed,
             members: Vec::new(),
             size_bytes: size_mib << 20,
+            offline_size_bytes: 0,
             needles: 1,
             garbage_bytes: 0,
             collection: String::new(),

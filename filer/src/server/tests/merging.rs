@@ -101,6 +101,7 @@ impl ReadReplicas for Servers {
             state: VolumeState::Sealed,
             members: addresses(id).into_iter().map(member).collect(),
             size_bytes: 0,
+            offline_size_bytes: 0,
             needles: 0,
             garbage_bytes: 0,
             collection: String::new(),

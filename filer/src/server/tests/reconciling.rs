@@ -61,6 +61,7 @@ impl ReadReplicas for Server {
             state: *self.state.lock(),
             members: vec![member],
             size_bytes: 0,
+            offline_size_bytes: 0,
             needles: 0,
             garbage_bytes: 0,
             collection: String::new(),

@@ -3,7 +3,7 @@
 import { Icon, Name } from '../../components/basics.js';
 import { toast } from '../../components/toasts.js';
 import { ApiError, call, messageOf } from '../../lib/api.js';
-import { capitalize, plural } from '../../lib/format.js';
+import { capitalize, formatBytes, plural } from '../../lib/format.js';
 import { html } from '../../lib/preact.js';
 import { me } from '../../lib/session.js';
 
@@ -35,6 +35,27 @@ export function serverName(address) {
   const [, , tier = 'hot', ...number] = address.split('-');
   return ['Local', tier, tier === 'coded' ? 'index' : 'storage', ...number].join(' ');
 }
+
+/**
+ * Warns that a drained server's machine cannot simply be stopped, if it is a voter.
+ * @type {(node: Api.Node | undefined) => string | null}
+ */
+export const voterNotice = (node) =>
+  node?.voting_machine
+    ? `Its machine is also a voter. Before you stop it for good, run \`hay cluster remove-machine ${node.voting_machine}\`.`
+    : null;
+
+/** @type {(id: string, nodes: Api.Node[]) => string} */
+export function drainedAdvice(id, nodes) {
+  const notice = voterNotice(nodes.find(({ node }) => node === id));
+  return notice ? `The server is empty. ${notice}` : 'The server is empty and can be stopped.';
+}
+
+/**
+ * A reported size is never zero, because it includes the superblock.
+ * @type {(volume: Api.Volume) => string}
+ */
+export const volumeSize = ({ size_bytes: bytes }) => (bytes > 0 ? formatBytes(bytes) : 'Unknown');
 
 /** @type {(tier: string) => boolean} */
 export const holdsOnlyIndex = (tier) => tier === 'cold' || tier === 'coded';

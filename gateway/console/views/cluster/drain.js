@@ -10,10 +10,11 @@ import { ApiError, call, messageOf } from '../../lib/api.js';
 import { formatBytes, formatCount, plural } from '../../lib/format.js';
 import { html } from '../../lib/preact.js';
 import { useQuery } from '../../lib/query.js';
-import { Remark, ServerName, canChange } from './common.js';
+import { Message } from '../overview/message.js';
+import { Remark, ServerName, canChange, drainedAdvice } from './common.js';
 
-/** @type {(props: { server: { node: string, address: string }, cancel?: boolean }) => View} */
-export const DrainDialog = ({ server: { node, address }, cancel }) => {
+/** @type {(props: { server: { node: string, address: string }, notice?: string | null, cancel?: boolean }) => View} */
+export const DrainDialog = ({ server: { node, address }, notice, cancel }) => {
   const query = { server: node, cancel };
   const plan = useQuery((signal) => call('POST servers/drain', { query: { ...query, dry_run: true }, signal }), []);
   const start = async () => {
@@ -36,6 +37,7 @@ export const DrainDialog = ({ server: { node, address }, cancel }) => {
       ]}
     />
     ${problem && !cancel && html`<${Notice} tone="warn"><${Name} text=${messageOf(problem)} wrap /><//>`}
+    ${notice && !cancel && html`<${Notice} tone="warn"><${Message} text=${notice} /><//>`}
   `;
   const isRefused = plan.error instanceof ApiError && plan.error.status >= 400 && plan.error.status < 500;
   return html`
@@ -51,11 +53,12 @@ export const DrainDialog = ({ server: { node, address }, cancel }) => {
   `;
 };
 
-/** @type {(drain: Api.Drain) => View} */
-const remaining = ({ volumes, bytes, problem }) => html`
-  ${volumes > 0 ? `${plural(volumes, 'volume')}, ${formatBytes(bytes)}` : 'Nothing. The server can be stopped.'}
-  <${Remark} text=${problem} />
-`;
+/** @type {(drain: Api.Drain, nodes: Api.Node[]) => View} */
+function remaining({ node, volumes, bytes, problem }, nodes) {
+  const left = `${plural(volumes, 'volume')}, ${formatBytes(bytes)}`;
+  const text = volumes > 0 ? left : `Nothing. ${drainedAdvice(node, nodes)}`;
+  return html`<${Message} text=${text} /><${Remark} text=${problem} />`;
+}
 
 /** @type {(drain: Api.Drain) => View} */
 function actions(drain) {
@@ -63,8 +66,8 @@ function actions(drain) {
   return canChange() && html`<${Button} small onClick=${stop}>Stop draining<//>`;
 }
 
-/** @type {(props: { drains: Api.Drain[] }) => View} */
-export const Drains = ({ drains }) =>
+/** @type {(props: { drains: Api.Drain[], nodes: Api.Node[] }) => View} */
+export const Drains = ({ drains, nodes }) =>
   drains.length > 0 &&
   html`<${Card} title="Drains" flush>
     ${table(drains, {
@@ -78,7 +81,7 @@ export const Drains = ({ drains }) =>
           cell: ({ volumes }) =>
             volumes > 0 ? html`<${Badge} tone="info">Draining<//>` : html`<${Badge} tone="good">Drained<//>`,
         },
-        { title: 'Left to move', cell: remaining },
+        { title: 'Left to move', cell: (drain) => remaining(drain, nodes) },
         { title: 'Actions', kind: 'actions', width: '9.5rem', cell: actions },
       ],
     })}

@@ -5,10 +5,18 @@ import { Dialog, useClose } from '../../components/dialog.js';
 import { Empty, loaded } from '../../components/states.js';
 import { table } from '../../components/table.js';
 import { call, messageOf } from '../../lib/api.js';
-import { formatBytes, plural } from '../../lib/format.js';
+import { plural } from '../../lib/format.js';
 import { html } from '../../lib/preact.js';
 import { useQuery } from '../../lib/query.js';
-import { BATCH_VOLUMES_MAX, Remark, canChange, forEachVolume, serverName, startOnVolumes } from './common.js';
+import {
+  BATCH_VOLUMES_MAX,
+  Remark,
+  canChange,
+  forEachVolume,
+  serverName,
+  startOnVolumes,
+  volumeSize,
+} from './common.js';
 
 /** @typedef {{ volume: Api.Volume, reply?: Api.Repair, error?: unknown }} Plan */
 
@@ -80,7 +88,7 @@ function show({ plans, hasMore }) {
         key: ({ volume }) => volume.id,
         columns: [
           { title: 'Volume', width: '7.5rem', cell: ({ volume }) => `Volume ${volume.id}` },
-          { title: 'Size', width: '6rem', kind: 'number', cell: ({ volume }) => formatBytes(volume.size_bytes) },
+          { title: 'Size', width: '6rem', kind: 'number', cell: ({ volume }) => volumeSize(volume) },
           { title: 'Intact', width: '5rem', cell: intact },
           { title: 'Action', cell: describe },
         ],

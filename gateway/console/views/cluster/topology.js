@@ -8,7 +8,7 @@ import { Empty } from '../../components/states.js';
 import { table } from '../../components/table.js';
 import { formatBytes, formatDuration, plural, visible } from '../../lib/format.js';
 import { html } from '../../lib/preact.js';
-import { Remark, ServerName, TierBadge, canChange, isLocal, serverName } from './common.js';
+import { Remark, ServerName, TierBadge, canChange, isLocal, serverName, voterNotice } from './common.js';
 import { DrainDialog } from './drain.js';
 
 const TIERS = ['hot', 'warm', 'coded', 'cold'];
@@ -53,7 +53,7 @@ const Server = ({ node, usage, drain, showVolumes }) => {
       !isLocal(address) && {
         text: drain ? 'Stop draining' : 'Drain',
         icon: drain ? 'undo-2' : 'log-out',
-        run: () => openDialog(html`<${DrainDialog} server=${node} cancel=${!!drain} />`),
+        run: () => openDialog(html`<${DrainDialog} server=${node} notice=${voterNotice(node)} cancel=${!!drain} />`),
       },
   ];
   const [capacity, reserved] = [usage?.capacity_bytes, usage?.promoted_reserved_bytes];

@@ -11,7 +11,7 @@ import { capitalize, formatBytes, formatPercent, visible } from '../../lib/forma
 import { html, useState } from '../../lib/preact.js';
 import { usePages } from '../../lib/query.js';
 import { Shards } from './coding.js';
-import { POLL_MS, Remark, ServerName, TierBadge, canChange, findVolumes, serverName } from './common.js';
+import { POLL_MS, Remark, ServerName, TierBadge, canChange, findVolumes, serverName, volumeSize } from './common.js';
 import { CompactDialog, hasGarbage } from './compact.js';
 import { RepairDialog } from './repair.js';
 
@@ -80,7 +80,7 @@ const COLUMNS = [
     optional: true,
     cell: ({ tier, coding }) => html`<${TierBadge} tier=${coding ? 'coded' : tier} />`,
   },
-  { title: 'Size', kind: 'number', width: '6rem', cell: (volume) => formatBytes(volume.size_bytes) },
+  { title: 'Size', kind: 'number', width: '6rem', cell: volumeSize },
   { title: 'Garbage', kind: 'number', width: '8.5rem', cell: garbage },
   { title: 'Replicas', cell: replicas },
   { title: 'Actions', kind: 'actions', width: '3.75rem', cell: actions },

@@ -38,7 +38,7 @@ pub(crate) fn volume_json(volume: &VolumeInfo) -> api::Volume {
         class: volume.class,
         state: volume.state,
         members: volume.members.iter().map(replica_json).collect(),
-        size_bytes: volume.size_bytes,
+        size_bytes: volume.size_bytes.max(volume.offline_size_bytes),
         needles: volume.needles,
         garbage_bytes: volume.garbage_bytes,
         collection: volume.collection.clone(),

@@ -5,6 +5,8 @@ pub(crate) mod cluster;
 pub(crate) mod entry;
 pub(crate) mod error;
 pub(crate) mod losses;
+pub(crate) mod machines;
+pub(crate) mod outage;
 pub(crate) mod status;
 pub(crate) mod survival;
 pub(crate) mod tenant;

@@ -6,6 +6,7 @@ use hay_cluster_client::filer::{
 };
 use hay_common::cluster::{ClusterStatus, NodeStatus};
 
+use super::machines::{Machine, voting_machine};
 use super::tenant::tenant_usage_json;
 
 pub(crate) fn master_status_json(status: &ClusterStatus) -> api::MasterStatus {
@@ -29,7 +30,11 @@ pub(crate) fn volume_counts_json(status: &ClusterStatus) -> api::VolumeCounts {
     }
 }
 
-pub(crate) fn volume_server_json(node: &NodeStatus, cluster: &ClusterStatus) -> api::VolumeServer {
+pub(crate) fn volume_server_json(
+    node: &NodeStatus,
+    cluster: &ClusterStatus,
+    machines: &[Machine<'_>],
+) -> api::VolumeServer {
     // Only a leading master receives heartbeats.
     let is_known = !cluster.servers_unknown;
     api::VolumeServer {
@@ -47,6 +52,7 @@ pub(crate) fn volume_server_json(node: &NodeStatus, cluster: &ClusterStatus) -> 
         volumes: is_known.then_some(node.volumes),
         shards: is_known.then_some(node.shards),
         no_new_volumes: node.no_new_volumes.clone(),
+        voting_machine: voting_machine(machines, node),
     }
 }
 

@@ -12,7 +12,7 @@ use hay_common::cluster::{GroupMember, VolumeSurvival};
 use hay_common::units::pluralize;
 
 /// A filer that shares a database counts as stopped after this long, which is the length of its lease.
-const FILER_SILENCE_MAX: Duration = Duration::from_secs(15);
+pub(super) const FILER_SILENCE_MAX: Duration = Duration::from_secs(15);
 
 /// The survival of a store, and the risks among them that deserve a warning. A store on one machine is meant to
 /// be there, unless it has members that wait to become voters.

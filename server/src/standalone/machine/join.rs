@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use hay_cluster_client::machine_address::PortOffset;
 use hay_consensus::{Group, GrpcTransport, Newcomer, RaftEndpoint};
 use hay_rpc::{Role, Unavailable, serve_raft};
 use tonic::service::Routes;
@@ -10,7 +11,6 @@ use super::readiness::Readiness;
 use super::settings::Settings;
 use crate::directory::DataDirectory;
 use crate::limits::{JOIN_POLL_INTERVAL, OTHER_STORE_CHECK_INTERVAL};
-use crate::machine_address::PortOffset;
 use crate::roles::listen::Port;
 use crate::roles::start::Environment;
 

@@ -4,10 +4,10 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddr
 use std::sync::mpsc;
 
 use anyhow::{Context, bail, ensure};
+use hay_cluster_client::machine_address::MachineAddress;
 use hay_common::clock::Clock;
 
 use crate::limits::PEER_LOOKUP_TIMEOUT;
-use crate::machine_address::MachineAddress;
 
 /// A route to a peer.
 #[derive(Debug, Clone, Copy)]

@@ -3,11 +3,11 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
+use hay_cluster_client::machine_address::{MachineAddress, PortOffset};
 use hay_common::limits::COMPACT_GARBAGE_PERCENT;
 use hay_common::tiers::Tier;
 
 use crate::limits::CLUSTER_REPLICAS;
-use crate::machine_address::{MachineAddress, PortOffset};
 use crate::roles::flags::{ClusterKeyFlag, ServiceFlags};
 use crate::roles::{FilerArgs, GatewayArgs, MasterArgs, VolumeServerArgs};
 use crate::standalone::args::Args;

@@ -70,7 +70,7 @@ async fn go_back(browser: &Browser) {
 async fn assert_no_browser_errors(browser: &Browser) {
     let mut errors = browser.errors().await;
     // Chromium logs every refused or failed request. That is expected of API calls only.
-    let is_call = |line: &str| line.contains("/api/") || line.contains("/metrics ");
+    let is_call = |line: &str| ["/api/", "/metrics ", "/readyz "].iter().any(|path| line.contains(path));
     errors.retain(|line| !(is_call(line) && line.contains("Failed to load resource")));
     assert!(errors.is_empty(), "{errors:#?}");
     let foreign = "return performance.getEntriesByType('resource').map(({ name }) => name)

@@ -1,8 +1,8 @@
 //! Decides which members to promote and remove, and which volume servers a machine has. Does no I/O.
 
 use hay_api::{ClusterStatus, RaftMember, VolumeServer};
+use hay_cluster_client::machine_address::{MachineAddress, PortOffset};
 use hay_http_client::MemberKind;
-use hay_server::machine_address::{MachineAddress, PortOffset};
 use serde_json::{Value, json};
 
 use crate::support::display::text;
@@ -170,32 +170,8 @@ pub fn servers_on<'a>(status: &'a ClusterStatus, machine: &MachineAddress) -> Ve
     let all = || status.nodes.iter().flatten();
     let masters = status.masters.iter().flatten().filter_map(|master| master.address.parse().ok());
     let addresses: Vec<&str> = all().map(|server| server.address.as_str()).collect();
-    let own = addresses_on(machine, &masters.collect::<Vec<_>>(), &addresses);
+    let own = machine.own_servers(&masters.collect::<Vec<_>>(), &addresses);
     all().filter(|server| own.contains(&server.address.as_str())).collect()
-}
-
-/// The `addresses` of volume servers that belong to `machine`.
-fn addresses_on<'a>(
-    machine: &MachineAddress,
-    masters: &[MachineAddress],
-    addresses: &[&'a str],
-) -> Vec<&'a str> {
-    let neighbours: Vec<_> =
-        masters.iter().filter(|other| other.host() == machine.host() && *other != machine).collect();
-    let mut own: Vec<_> = addresses
-        .iter()
-        .filter_map(|address| Some((machine.directory_position(address)?, *address)))
-        .collect();
-    // Machines that share an IP address can have ports in each other's series. A series then ends at its first gap,
-    // and where another machine's begins.
-    if !neighbours.is_empty() {
-        own.retain(|(_, address)| {
-            neighbours.iter().all(|other| other.directory_position(address) != Some(0))
-        });
-        let gap = (0..).find(|gap| own.iter().all(|(position, _)| position != gap));
-        own.retain(|(position, _)| Some(*position) < gap);
-    }
-    own.into_iter().map(|(_, address)| address).collect()
 }
 
 #[cfg(test)]
@@ -223,18 +199,6 @@ mod tests {
             Err(Obstacle::Temporary(_)) => "wait".to_owned(),
             Err(Obstacle::Permanent(_)) => "refuse".to_owned(),
         }
-    }
-
-    #[test]
-    fn machines_on_one_address_keep_their_own_servers() {
-        let own = |masters: &str, addresses: &str| {
-            let masters: Vec<_> = masters.split(' ').map(|master| master.parse().unwrap()).collect();
-            addresses_on(&"a".parse().unwrap(), &masters, &addresses.split(' ').collect::<Vec<_>>()).join(" ")
-        };
-        assert_eq!(own("a b c", "a:7002 a:7402 a:7004 b:7002"), "a:7002 a:7402 a:7004");
-        assert_eq!(own("a a:8001 a:9001", "a:7002 a:7202 a:8002 a:8202 a:10002"), "a:7002 a:7202");
-        assert_eq!(own("a a:7201 a:7401", "a:7002 a:7202 a:7402"), "a:7002");
-        assert_eq!(own("a:8001 a:9001", "a:8002 a:9002 a:10002"), "");
     }
 
     #[test]

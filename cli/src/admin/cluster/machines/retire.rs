@@ -6,12 +6,12 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 use hay_api::{ClusterStatus, VolumeServer};
+use hay_cluster_client::machine_address::{MachineAddress, PortOffset};
 use hay_command::{CommandError, Context, Exit};
 use hay_common::error::ErrorCode;
 use hay_common::ids::VolumeId;
 use hay_common::units::{format_bytes, pluralize};
 use hay_http_client::{ApiError, RepairOptions};
-use hay_server::machine_address::{MachineAddress, PortOffset};
 use serde_json::json;
 
 use super::plan::{Action, Change, Group, Obstacle, groups, servers_on};

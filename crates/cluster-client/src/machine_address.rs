@@ -31,7 +31,8 @@ pub struct MachineAddress {
 }
 
 impl MachineAddress {
-    pub(crate) fn with_ip(&self, ip: IpAddr) -> Self {
+    #[must_use]
+    pub fn with_ip(&self, ip: IpAddr) -> Self {
         Self { host: ip.to_string(), port: self.port }
     }
 
@@ -39,11 +40,11 @@ impl MachineAddress {
         &self.host
     }
 
-    pub(crate) fn port(&self, offset: PortOffset) -> u16 {
+    pub fn port(&self, offset: PortOffset) -> u16 {
         self.port + offset as u16
     }
 
-    pub(crate) fn shares_ports(&self, other: &Self) -> bool {
+    pub fn shares_ports(&self, other: &Self) -> bool {
         self.host == other.host && self.port.abs_diff(other.port) <= PortOffset::Draining as u16
     }
 
@@ -69,6 +70,26 @@ impl MachineAddress {
         };
         let position = [Hot, Warm, Cold, Coded, Draining].into_iter().find_map(position)?;
         (position < TIER_DIRECTORIES_MAX && address == self.with_port(port)).then_some(position)
+    }
+
+    /// The `addresses` of volume servers that belong to this machine, given the addresses of all `masters`.
+    pub fn own_servers<'a>(&self, masters: &[Self], addresses: &[&'a str]) -> Vec<&'a str> {
+        let neighbours: Vec<_> =
+            masters.iter().filter(|other| other.host == self.host && *other != self).collect();
+        let mut own: Vec<_> = addresses
+            .iter()
+            .filter_map(|address| Some((self.directory_position(address)?, *address)))
+            .collect();
+        // Machines that share an IP address can have ports in each other's series. A series then ends at its first gap,
+        // and where another machine's begins.
+        if !neighbours.is_empty() {
+            own.retain(|(_, address)| {
+                neighbours.iter().all(|other| other.directory_position(address) != Some(0))
+            });
+            let gap = (0..).find(|gap| own.iter().all(|(position, _)| position != gap));
+            own.retain(|(position, _)| Some(*position) < gap);
+        }
+        own.into_iter().map(|(_, address)| address).collect()
     }
 }
 
@@ -130,6 +151,19 @@ mod tests {
         {
             assert!(text.parse::<MachineAddress>().is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn machines_on_one_address_keep_their_own_servers() {
+        let own = |masters: &str, addresses: &str| {
+            let masters: Vec<_> = masters.split(' ').map(|master| master.parse().unwrap()).collect();
+            let machine: MachineAddress = "a".parse().unwrap();
+            machine.own_servers(&masters, &addresses.split(' ').collect::<Vec<_>>()).join(" ")
+        };
+        assert_eq!(own("a b c", "a:7002 a:7402 a:7004 b:7002"), "a:7002 a:7402 a:7004");
+        assert_eq!(own("a a:8001 a:9001", "a:7002 a:7202 a:8002 a:8202 a:10002"), "a:7002 a:7202");
+        assert_eq!(own("a a:7201 a:7401", "a:7002 a:7202 a:7402"), "a:7002");
+        assert_eq!(own("a:8001 a:9001", "a:8002 a:9002 a:10002"), "");
     }
 
     #[test]
