@@ -15,23 +15,13 @@ use tempfile::TempDir;
 
 use crate::harness::{
     ChildGuard, CommandOutput, Metrics, OFFLINE_ENV, Pattern, Server, StartOptions, eventually, hay,
-    hay_binary, hay_with_timeout, shared_server,
+    hay_binary, hay_with_timeout, self_signed, shared_server,
 };
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 fn path(dir: &Path, name: &str) -> String {
     dir.join(name).to_str().unwrap().to_owned()
-}
-
-/// Writes `NAME.crt` and `NAME.key` as docs/https.md does, but for 127.0.0.1 only.
-fn self_signed(dir: &Path, name: &str) {
-    let arguments = format!(
-        "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2 -subj /CN=haystore \
-         -addext subjectAltName=IP:127.0.0.1 -keyout {name}.key -out {name}.crt"
-    );
-    let output = Command::new("openssl").args(arguments.split(' ')).current_dir(dir).output().unwrap();
-    assert!(output.status.success(), "{output:?}");
 }
 
 /// Writes `NAME.crt` and `NAME.key`, valid until `year` begins. Unlike OpenSSL's, the certificate is not marked
@@ -47,14 +37,14 @@ fn valid_until(dir: &Path, name: &str, year: i32) -> (rcgen::Certificate, KeyPai
 }
 
 /// `hay server` on `DIR/data`, with the certificate `DIR/tls.crt`.
-struct HttpsServer {
+pub(crate) struct HttpsServer {
     _child: ChildGuard,
     dir: TempDir,
     address: SocketAddr,
 }
 
 impl HttpsServer {
-    fn start(dir: TempDir) -> Self {
+    pub(crate) fn start(dir: TempDir) -> Self {
         fs::write(dir.path().join("hay.toml"), "tls_key = \"tls.key\"\nfree_space_reserve = \"0\"\n")
             .unwrap();
         let child = Command::new(hay_binary())
@@ -82,11 +72,11 @@ impl HttpsServer {
         fs::read_to_string(self.path(name)).unwrap()
     }
 
-    fn url(&self, route: &str) -> String {
+    pub(crate) fn url(&self, route: &str) -> String {
         format!("https://{}{route}", self.address)
     }
 
-    fn token(&self) -> String {
+    pub(crate) fn token(&self) -> String {
         let credentials = self.read("data/credentials.toml");
         credentials.split('"').find(|text| text.starts_with("hay_")).unwrap().to_owned()
     }

@@ -1,7 +1,6 @@
 //! Web applications on other origins, and the nginx configuration of docs/operations/proxy.md.
 
 use std::fs;
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use base64::Engine;
@@ -11,59 +10,18 @@ use reqwest::Method;
 use serde_json::json;
 
 use crate::harness::{
-    Api, Browser, ChildGuard, CommandOutput, Environment, Pattern, RawConnection, Response, Server,
-    StartOptions, cluster_permit, eventually, free_address, hay, hay_with_input, is_soak_run, root, seed,
-    shared_server, start_nginx,
+    Api, Browser, Environment, Pattern, Proxy, RawConnection, Response, Server, StartOptions, cluster_permit,
+    eventually, free_address, hay, hay_with_input, is_soak_run, seed, shared_server,
 };
 use crate::uploads::tenant;
 
 const MIB: u64 = 1 << 20;
 const TUS: (&str, &str) = ("tus-resumable", "1.0.0");
 
-/// The documented nginx in front of a server.
-struct Proxy {
-    _nginx: ChildGuard,
-    dir: tempfile::TempDir,
-    address: SocketAddr,
-}
-
-impl Proxy {
-    /// Starts nginx with the documented configuration, followed by the directives `extra`.
-    fn start(server: &Server, extra: &str) -> Self {
-        let (dir, address) = (tempfile::tempdir().unwrap(), free_address());
-        let document = fs::read_to_string(root().join("docs/operations/proxy.md")).unwrap();
-        let block = document.split_once("```nginx\n").unwrap().1.split_once("```").unwrap().0;
-        let lines: Vec<&str> = block.lines().filter(|line| !line.contains("ssl_certificate")).collect();
-        let mut http = lines.join("\n");
-        for (documented, actual) in [
-            ("127.0.0.1:8080", server.address().to_string()),
-            ("443 ssl", address.to_string()),
-            ("/var/log/nginx", dir.path().display().to_string()),
-        ] {
-            assert!(http.contains(documented), "the documented configuration lacks {documented}");
-            http = http.replace(documented, &actual);
-        }
-        Self { _nginx: start_nginx(dir.path(), address, &(http + extra)), dir, address }
-    }
-
-    fn origin(&self) -> String {
-        format!("http://{}", self.address)
-    }
-
-    fn url(&self) -> String {
-        format!("{}/store", self.origin())
-    }
-
-    /// Runs `hay` through the proxy, with the token of `api`.
-    fn hay(&self, api: &Api, args: &[&str]) -> CommandOutput {
-        hay(args, &[("HAY_SERVER", &format!("{}/", self.url())), ("HAY_TOKEN", api.token().unwrap())])
-    }
-}
-
 #[tokio::test]
 async fn proxy_passes_metadata_and_paths_unchanged() {
     let server = shared_server();
-    let (proxy, direct) = (Proxy::start(&server, ""), tenant("proxy-names"));
+    let (proxy, direct) = (Proxy::start(server.address(), ""), tenant("proxy-names"));
     let api = Api::new(&proxy.url(), direct.token());
 
     let pair = |name: &str, bytes: usize| (format!("x-haystore-meta-{name}"), "v".repeat(bytes - name.len()));
@@ -95,7 +53,7 @@ async fn proxy_passes_metadata_and_paths_unchanged() {
              Authorization: Bearer {}\r\nConnection: close\r\n\r\n",
             api.token().unwrap()
         );
-        let response = RawConnection::exchange(proxy.address, request.as_bytes()).unwrap();
+        let response = RawConnection::exchange(proxy.address(), request.as_bytes()).unwrap();
         assert_eq!((response.status, response.error_code().as_str()), (400, "invalid_path"), "{path}");
     }
     let etag = api.head("described").await.ok().etag();
@@ -105,7 +63,7 @@ async fn proxy_passes_metadata_and_paths_unchanged() {
 #[tokio::test]
 async fn proxy_prefix_is_in_the_urls_that_the_gateway_returns() {
     let server = shared_server();
-    let (proxy, direct) = (Proxy::start(&server, ""), tenant("proxy-urls"));
+    let (proxy, direct) = (Proxy::start(server.address(), ""), tenant("proxy-urls"));
     let (api, host) = (Api::new(&proxy.url(), direct.token()), Api::new(&proxy.origin(), direct.token()));
     let location = |response: Response| response.ok().header("location").unwrap().to_owned();
 
@@ -137,7 +95,7 @@ async fn proxy_prefix_is_in_the_urls_that_the_gateway_returns() {
     assert_eq!(api.with_token(None).send(Method::GET, route, &[], "").await.ok().text(), "tus");
     let (path, query) = route.split_once('?').unwrap();
     let log = eventually("the download is logged", Duration::from_secs(60), || {
-        let log = fs::read_to_string(proxy.dir.path().join("haystore-access.log")).unwrap();
+        let log = fs::read_to_string(proxy.dir().join("haystore-access.log")).unwrap();
         if log.contains(&format!("GET /store{path}")) { Ok(log) } else { Err(log) }
     });
     assert!(!log.contains(query), "{log}");
@@ -148,8 +106,8 @@ async fn proxy_prefix_works_in_the_cli() {
     let (server, api) = (shared_server(), tenant("proxy-cli"));
     let down = free_address();
     let extra = format!("server {{ listen {down}; location /down/ {{ return 502; }} }}");
-    let proxy = Proxy::start(&server, &extra);
-    let local = |name: &str| proxy.dir.path().join(name).display().to_string();
+    let proxy = Proxy::start(server.address(), &extra);
+    let local = |name: &str| proxy.dir().join(name).display().to_string();
 
     // The file exceeds nginx's default body limit. In a soak run it is sent as a resumable upload.
     let file = Pattern::new(seed(), if is_soak_run() { 200 * MIB } else { 2 * MIB });
@@ -230,7 +188,7 @@ async fn proxy_serves_the_upload_page_and_cors_admits_a_web_application() {
     let (api, token) = (server.api(), server.token());
     let page = format!("<script src=\"{}/ui/tus.min.js\"></script>", server.url());
     let site = format!("server {{ listen {application}; default_type text/html; return 200 '{page}'; }}");
-    let proxy = Proxy::start(&server, &site);
+    let proxy = Proxy::start(server.address(), &site);
     let base = proxy.url();
     check_cors_headers(&api, &origin).await;
 
@@ -242,7 +200,7 @@ async fn proxy_serves_the_upload_page_and_cors_admits_a_web_application() {
 
     // The page sends the small file by PUT and the large one by tus.
     let large = Pattern::new(seed(), 2 * MIB);
-    let files = ["small", "large"].map(|name| proxy.dir.path().join(name));
+    let files = ["small", "large"].map(|name| proxy.dir().join(name));
     fs::write(&files[0], "small").unwrap();
     fs::write(&files[1], large.bytes()).unwrap();
     browser.open(&format!("{base}/ui/upload#token={token}&path=/page")).await;

@@ -92,8 +92,12 @@ impl Browser {
             // Chromium does not start as root without this.
             arguments.push("--no-sandbox".to_owned());
         }
-        let capabilities =
-            json!({ "goog:loggingPrefs": { "browser": "ALL" }, "goog:chromeOptions": { "args": arguments } });
+        let capabilities = json!({
+            // The tests' servers have self-signed certificates.
+            "acceptInsecureCerts": true,
+            "goog:loggingPrefs": { "browser": "ALL" },
+            "goog:chromeOptions": { "args": arguments },
+        });
         let (driver, url) = Driver::start();
         let mut browser =
             Self { api: Api::new(&url, None), session: "/session".to_owned(), _driver: driver, profile };
@@ -153,6 +157,12 @@ impl Browser {
 
     pub async fn switch_to_tab(&self, handle: &Value) {
         self.send_command("/window", json!({ "handle": handle })).await;
+    }
+
+    /// The cookies that the browser sends to the page's address.
+    pub async fn cookies(&self) -> Vec<Value> {
+        let response = self.api.send(Method::GET, &format!("{}/cookie", self.session), &[], "").await;
+        serde_json::from_value(response.ok().json()["value"].take()).unwrap()
     }
 
     /// Reloads the page.

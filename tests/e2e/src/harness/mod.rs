@@ -2,6 +2,7 @@
 
 mod api;
 mod browser;
+mod certificate;
 mod cluster;
 mod command;
 mod content;
@@ -25,6 +26,7 @@ use std::time::Duration;
 
 pub use api::{Api, Response, encode_path};
 pub use browser::Browser;
+pub use certificate::self_signed;
 #[cfg(feature = "interop")]
 pub use cluster::Network;
 pub use cluster::{
@@ -38,7 +40,7 @@ pub use content::{Pattern, etag_of, pattern_bytes, pattern_stream, seed, sha256_
 pub use endpoint::Endpoint;
 pub use log_watch::LogWatch;
 pub use metrics::Metrics;
-pub use nginx::start_nginx;
+pub use nginx::{Proxy, start_nginx};
 pub use permits::{cluster_permit, load_permit, measurement_permit};
 pub use ports::free_address;
 pub use raw::{RawConnection, RawResponse};

@@ -5,7 +5,69 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
-use super::{ChildGuard, eventually, system_command};
+use super::{
+    Api, ChildGuard, CommandOutput, eventually, free_address, hay, root, self_signed, system_command,
+};
+
+/// nginx with the configuration of docs/operations/proxy.md, which serves gateways below `/store`.
+pub struct Proxy {
+    _nginx: ChildGuard,
+    dir: tempfile::TempDir,
+    scheme: &'static str,
+    address: SocketAddr,
+}
+
+impl Proxy {
+    /// Starts it without TLS. The directives `extra` follow the documented ones.
+    pub fn start(gateway: SocketAddr, extra: &str) -> Self {
+        Self::launch("http", &[gateway], extra)
+    }
+
+    /// Starts it with a self-signed certificate.
+    pub fn start_tls(gateways: &[SocketAddr]) -> Self {
+        Self::launch("https", gateways, "")
+    }
+
+    fn launch(scheme: &'static str, gateways: &[SocketAddr], extra: &str) -> Self {
+        let (dir, address) = (tempfile::tempdir().unwrap(), free_address());
+        self_signed(dir.path(), "files.example.com");
+        let document = std::fs::read_to_string(root().join("docs/operations/proxy.md")).unwrap();
+        let mut http = document.split_once("```nginx\n").unwrap().1.split_once("```").unwrap().0.to_owned();
+        let servers: Vec<String> = gateways.iter().map(|gateway| format!("server {gateway};")).collect();
+        for (documented, actual) in [
+            ("server 127.0.0.1:8080;", servers.join(" ")),
+            ("443 ssl", if scheme == "https" { format!("{address} ssl") } else { address.to_string() }),
+            ("/etc/ssl", dir.path().display().to_string()),
+            ("/var/log/nginx", dir.path().display().to_string()),
+        ] {
+            assert!(http.contains(documented), "the documented configuration lacks {documented}");
+            http = http.replace(documented, &actual);
+        }
+        Self { _nginx: start_nginx(dir.path(), address, &(http + extra)), dir, scheme, address }
+    }
+
+    /// The directory of its configuration and logs.
+    pub fn dir(&self) -> &Path {
+        self.dir.path()
+    }
+
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    pub fn origin(&self) -> String {
+        format!("{}://{}", self.scheme, self.address)
+    }
+
+    pub fn url(&self) -> String {
+        format!("{}/store", self.origin())
+    }
+
+    /// Runs `hay` through the proxy, with the token of `api`.
+    pub fn hay(&self, api: &Api, args: &[&str]) -> CommandOutput {
+        hay(args, &[("HAY_SERVER", &format!("{}/", self.url())), ("HAY_TOKEN", api.token().unwrap())])
+    }
+}
 
 /// Starts nginx with its files in `dir` and the directives `http` in its `http` block. Waits until it listens
 /// on `address`.

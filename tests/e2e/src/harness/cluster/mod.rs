@@ -383,6 +383,10 @@ impl Cluster {
         &self.masters
     }
 
+    pub fn gateways(&self) -> &[SocketAddr] {
+        &self.gateways
+    }
+
     pub fn key(&self) -> Arc<ClusterKey> {
         Arc::new(ClusterKey::load(&RealDisk, &self.dir.join("cluster.key")).unwrap().unwrap())
     }
