@@ -116,6 +116,21 @@ def test_folder_of_mostly_photos_is_a_grid(server, tenant):
     assert names(page) == ["sub", "1.jpg", "2.PNG", "10.jpg", "11.webp", "drawing.svg", "plan.txt"]
 
 
+def test_photo_links_only_to_photos_that_the_link_shows(server, tenant):
+    def steps(link, **params):
+        page = visit(server, link, **params)
+        assert page.status_code == 200
+        return dict(re.findall('rel="(prev|next)" href=".*?entry=(.*?)"', page.text))
+
+    put(tenant, "docs/1.jpg", "docs/2.jpg", "docs/3.txt", "docs/4.jpg", "docs/10.jpg")
+    folder, single = create(tenant, "docs"), create(tenant, "docs/2.jpg")
+    put_policy(tenant.s3, "docs", statement("Deny", "*", "s3:GetObject", "docs/4.jpg"))
+    assert steps(folder, entry="1.jpg") == {"next": "2.jpg"}
+    assert steps(folder, entry="2.jpg") == {"prev": "1.jpg", "next": "10.jpg"}
+    assert steps(folder, entry="10.jpg") == {"prev": "2.jpg"}
+    assert steps(single) == {}
+
+
 def test_archive_counts_omitted_files_without_naming_them(server, tenant):
     put(tenant, "docs/hidden-denied")
     tenant.s3.put_object(Bucket="docs", Key="hidden-encrypted", Body=b"data", **KEY)

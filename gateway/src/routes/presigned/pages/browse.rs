@@ -7,7 +7,7 @@ use http::StatusCode;
 use percent_encoding::{PercentEncode, utf8_percent_encode};
 
 use super::html::{Page, Text, header};
-use super::listing::{FolderPage, list_page};
+use super::listing::{FolderPage, Neighbours, find_neighbours, list_page, split_file_path};
 use super::preview::{Kind, is_photo, preview};
 use crate::app::App;
 use crate::identity::auth::Authenticated;
@@ -28,7 +28,13 @@ pub(in crate::routes::presigned) async fn browse(
 ) -> Result<Reply, Failure> {
     let view = View { visit, target, signature: query.text(SIGNATURE) };
     let body = match target.find(app, caller).await? {
-        Some(file) if file.kind == EntryKind::File => view.file(&file),
+        // A link to a single photo must not reveal the other names in its folder.
+        Some(photo) if is_photo(&photo) && !target.entry.is_empty() => {
+            // The photo is still shown if its folder cannot be listed.
+            let neighbours = find_neighbours(app, &caller, target.path.as_str()).await.unwrap_or_default();
+            view.file(&photo, &neighbours)
+        }
+        Some(file) if file.kind == EntryKind::File => view.file(&file, &Neighbours::default()),
         _ => {
             let after = query.optional(PAGE_AFTER);
             let page = list_page(app, &caller, target.path.as_str(), after).await?;
@@ -73,9 +79,23 @@ impl View<'_> {
         format!(r#"<nav aria-label="Folders">{links}<bdi aria-current="page">{}</bdi></nav>"#, Text(name))
     }
 
-    fn file(&self, file: &EntryInfo) -> String {
+    fn file(&self, file: &EntryInfo, neighbours: &Neighbours) -> String {
         let button = format!("Download ({})", format_bytes(file.size));
-        self.top(&button) + &preview(file, &format!("{}&amp;preview", self.url(self.target.entry)))
+        let preview = preview(file, &format!("{}&amp;preview", self.url(self.target.entry)));
+        self.top(&button) + &self.steps(neighbours) + &preview
+    }
+
+    /// These links precede the photo, so that they stay in place whatever its height is.
+    fn steps(&self, neighbours: &Neighbours) -> String {
+        let (folder, _) = split_file_path(self.target.entry);
+        let link = |photo: Option<&EntryInfo>, relation: &str, text: &str| {
+            let Some(photo) = photo else { return String::new() };
+            let url = self.url(&[folder, name_of(&photo.path)].concat());
+            format!(r#"<a rel="{relation}" href="{url}">{text}</a>"#)
+        };
+        let previous = link(neighbours.previous.as_ref(), "prev", "Previous photo");
+        let next = link(neighbours.next.as_ref(), "next", "Next photo");
+        format!(r#"<nav class="pages" aria-label="Photos">{previous}{next}</nav>"#)
     }
 
     fn folder(&self, page: &FolderPage, is_first_page: bool) -> String {

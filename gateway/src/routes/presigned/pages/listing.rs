@@ -22,6 +22,13 @@ pub(super) struct FolderPage {
     pub(super) is_album: bool,
 }
 
+/// The photos before and after a photo, in the order of its folder's pages.
+#[derive(Default)]
+pub(super) struct Neighbours {
+    pub(super) previous: Option<EntryInfo>,
+    pub(super) next: Option<EntryInfo>,
+}
+
 /// Returns the page that follows the name `after`: in natural order, or in byte order if the folder is too large.
 pub(super) async fn list_page(
     app: &App,
@@ -29,21 +36,56 @@ pub(super) async fn list_page(
     directory: &str,
     after: Option<&str>,
 ) -> Result<FolderPage, Failure> {
-    let limit = LINK_SORTED_ENTRIES_MAX;
-    let params = ListParams { directory, prefix: "", recursive: false, limit, after: None };
-    let listing = list_directory(app, caller, params).await?;
-    if listing.next.is_some() {
+    let Some(mut entries) = list_sorted(app, caller, directory).await? else {
         return list_in_byte_order(app, caller, directory, after).await;
-    }
-    let mut entries: Vec<EntryInfo> = listing.entries.into_iter().filter(is_in_archive).collect();
+    };
     let is_album = is_album(&entries);
     if let Some(cursor) = after.map(position) {
         entries.retain(|entry| position(&entry.path) > cursor);
     }
-    entries.sort_by_cached_key(|entry| position(&entry.path));
     let has_more = entries.len() > LINK_PAGE_ENTRIES_MAX;
     entries.truncate(LINK_PAGE_ENTRIES_MAX);
     Ok(FolderPage { entries, has_more, is_album })
+}
+
+/// Returns the photos around the file at `path`. A folder that is too large to sort can only be read forwards.
+pub(super) async fn find_neighbours(
+    app: &App,
+    caller: &Authenticated,
+    path: &str,
+) -> Result<Neighbours, Failure> {
+    let (directory, name) = split_file_path(path);
+    let Some(mut photos) = list_sorted(app, caller, directory).await? else {
+        let page = list_in_byte_order(app, caller, directory, Some(name)).await?;
+        return Ok(Neighbours { previous: None, next: page.entries.into_iter().find(is_photo) });
+    };
+    photos.retain(is_photo);
+    let own = position(name);
+    let later = photos.split_off(photos.partition_point(|photo| position(&photo.path) < own));
+    let next = later.into_iter().find(|photo| name_of(&photo.path) != name);
+    Ok(Neighbours { previous: photos.pop(), next })
+}
+
+/// Splits a file's path after the slash of its directory.
+pub(super) fn split_file_path(path: &str) -> (&str, &str) {
+    path.split_at(path.rfind('/').map_or(0, |slash| slash + 1))
+}
+
+/// Returns the whole folder in natural order, or `None` if it is too large.
+async fn list_sorted(
+    app: &App,
+    caller: &Authenticated,
+    directory: &str,
+) -> Result<Option<Vec<EntryInfo>>, Failure> {
+    let limit = LINK_SORTED_ENTRIES_MAX;
+    let params = ListParams { directory, prefix: "", recursive: false, limit, after: None };
+    let listing = list_directory(app, caller, params).await?;
+    if listing.next.is_some() {
+        return Ok(None);
+    }
+    let mut entries: Vec<EntryInfo> = listing.entries.into_iter().filter(is_in_archive).collect();
+    entries.sort_by_cached_key(|entry| position(&entry.path));
+    Ok(Some(entries))
 }
 
 /// Reads past omitted entries until the page is full. Otherwise its cursor or its length would reveal their names.
