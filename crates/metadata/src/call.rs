@@ -133,6 +133,7 @@ request_table! {
 
     // The trash, snapshots and versions
     undo::SavedQuery => (undo::SavedPage, Vec<Option<feed::NamedActor>>), Query, ToLeader, Gateways;
+    undo::DirectorySnapshotsQuery => undo::DirectorySnapshotsPage, Query, ToLeader, Gateways;
     undo::VersionsQuery => undo::VersionsPage, Query, ToLeader, Gateways;
     undo::DeletedQuery => undo::DeletedPage, Query, ToLeader, Gateways;
     undo::FormerGrantsQuery => undo::FormerGrantsPage, Query, ToLeader, Gateways;

@@ -261,7 +261,7 @@ mod tests {
              EncryptionAt ChunkingAt EncryptionStatus GetOffsiteStatus ReadOffsite SavedQuery VersionsQuery \
              SignInUser WasCreated WebhookTargets EventRules FindRoute TreeQuota CheckPublicLink \
              TraitsQuery DeletedQuery SearchQuery TenantStates TenantOfCaller RefusePrivileged OffsiteRequest \
-             FormerGrantsQuery WriteCheck CheckSignIn DescribeCaller ReportActivity GetActivity \
+             DirectorySnapshotsQuery FormerGrantsQuery WriteCheck CheckSignIn DescribeCaller ReportActivity GetActivity \
              HistoryQuery AuditedDirectories QueuedBytes LinkAllowanceAt KeyStates ReportKeyUses \
              ReportForwarding BucketBehindProxy ReviewQuery ListPublicLinks BucketsQuery QuotaAt \
              KeysWithPolicies KeyPolicyText ConversionQuery DeltaCheck LabelsAt MirrorFenceAt Declarations \

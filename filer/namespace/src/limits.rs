@@ -415,6 +415,9 @@ pub const CREDENTIALS_PER_USER_MAX: usize = 1_000;
 pub const DIRECTORY_MOVES_KEPT: u64 = 65_536;
 /// Maximum number of renamed directories above a saved entry that are followed.
 pub const DIRECTORY_MOVES_FOLLOWED_MAX: usize = 32;
+/// Number of entries after which a page of a directory's snapshots ends. Also bounds the search for a renamed directory
+/// among its siblings in one snapshot.
+pub const SNAPSHOT_SEARCH_ENTRIES_MAX: usize = 10_000;
 /// Maximum number of lookups with which a request follows the renames of linked directories. A rename takes one for each
 /// directory in the path.
 pub const LINK_RENAME_LOOKUPS_MAX: usize = 512;

@@ -48,6 +48,20 @@ pub static LIST_SNAPSHOTS: Endpoint<(), SnapshotPage> =
         .summary("Lists the snapshots of the directories that the caller may read.")
         .query(&[FILTER, AFTER, LIMIT]);
 
+pub static LIST_DIRECTORY_SNAPSHOTS: Endpoint<(), DirectorySnapshotPage> = Endpoint::get(
+    "/api/nfs/directory-snapshots",
+    "listDirectorySnapshots",
+    AccessLevel::Authenticated,
+)
+.summary(
+    "Lists the snapshots in which the caller may open a directory, and those below it. It follows renames.",
+)
+.query(&[
+    PATH.describe("The directory's present path, or its address in one snapshot. Default: `/`."),
+    AFTER,
+    LIMIT,
+]);
+
 pub static CREATE_SNAPSHOT: Endpoint<CreateSnapshotRequest, UndoResult> =
     Endpoint::post("/api/nfs/snapshots", "createSnapshot", AccessLevel::Owner)
         .summary("Creates a snapshot of a directory. The filer completes it even if the client disconnects.")

@@ -28,6 +28,18 @@ pub(crate) fn directory_entries(
     directories_in(path).map_while(|at| entry_at(rows, tenant, at).transpose()).collect()
 }
 
+/// The change that moved a directory to its path, while the change feed has it.
+pub(crate) fn latest_rename(
+    rows: &dyn Rows,
+    tenant: TenantId,
+    directory: EntryId,
+) -> Result<Option<ChangeRow>, RowsError> {
+    match read(rows, &last_rename(tenant, directory))? {
+        Some(LastRenameRow { number }) => read(rows, &keys::change(tenant, number)),
+        None => Ok(None),
+    }
+}
+
 /// One name in a path, with the slash of a directory.
 #[derive(Clone)]
 struct Segment {
@@ -164,10 +176,7 @@ impl<'r> Origin<'r> {
     /// For a set without ids: the directory at `path`, unless it is known to have got there later.
     fn unmoved_directory(&self, path: &str) -> Result<Option<EntryId>, RowsError> {
         let Some(entry) = entry_at(self.rows, self.tenant, path)? else { return Ok(None) };
-        let rename: Option<ChangeRow> = match read(self.rows, &last_rename(self.tenant, entry.id))? {
-            Some(LastRenameRow { number }) => read(self.rows, &keys::change(self.tenant, number))?,
-            None => None,
-        };
+        let rename = latest_rename(self.rows, self.tenant, entry.id)?;
         let arrived_ms = rename.map_or(entry.modified_ms, |rename| rename.ms);
         let is_unmoved = arrived_ms <= self.set.created_ms
             && !self.has_forgotten_moves()

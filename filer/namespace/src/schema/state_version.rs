@@ -104,7 +104,7 @@
 pub const STATE_VERSION: u8 = 31;
 
 /// First state-machine version with narrow tokens, provisioners, metered traffic, event rules for all tenants, uploads that
-/// borrow quota, and links that follow a renamed directory.
+/// borrow quota, and links that follow a renamed directory. It checks the audience of a snapshot's restore to a renamed directory.
 pub const SERVICE_SINCE: u8 = 31;
 /// First state-machine version that appends to a file in one command, and that shares the leaves of a resumable upload
 /// when it completes.

@@ -40,6 +40,16 @@ async fn console_creates_browses_and_restores_a_snapshot() {
         admin.with_token(Some(&run(&url, &admin, &["key", "create", TENANT, "ann", "--user", "ann"])));
     switch_to(&browser, &viewer).await;
     browse_as_a_viewer(&browser).await;
+
+    owner.put("desk/team/notes/plan.txt", "first plan").await.ok();
+    owner.put("desk/hr/pay.txt", "secret").await.ok();
+    run(&url, &owner, &["permission", "grant", "/desk/team", "--to", "user:ann", "--permission", "editor"]);
+    run(&url, &owner, &["snapshot", "create", "monday", "/desk"]);
+    open_a_part(&browser, &url).await;
+    run(&url, &owner, &["mv", "/desk", "/job"]);
+    run(&url, &owner, &["mv", "/job/team", "/job/crew"]);
+    owner.delete("job/crew/notes/plan.txt").await.ok();
+    restore_after_renames(&browser, &url, &owner).await;
     assert_no_browser_errors(&browser).await;
 }
 
@@ -68,4 +78,29 @@ async fn browse_as_a_viewer(browser: &Browser) {
     go_back(browser).await;
     browser.shows_in("tr", &[NAME]).await;
     browser.lacks_in("main", "Restore").await;
+}
+
+/// The user has access only to a folder inside the snapshot.
+async fn open_a_part(browser: &Browser, url: &str) {
+    browser.open(&format!("{url}/ui/#/files/desk/team/notes/")).await;
+    browser.shows_in("tr", &["plan.txt"]).await;
+    browser.press_near("New folder", "Snapshots").await;
+    browser.shows_in("tr", &["monday", "/desk/team/"]).await;
+    browser.press("monday").await;
+    browser.shows_in("tr", &["plan.txt"]).await;
+    browser.press("team").await;
+    browser.shows_in("tr", &["notes"]).await;
+    browser.lacks_in(".breadcrumbs", "desk").await;
+}
+
+async fn restore_after_renames(browser: &Browser, url: &str, owner: &Api) {
+    browser.open(&format!("{url}/ui/#/snapshots/job/crew/notes/")).await;
+    browser.press("monday").await;
+    browser.shows("This folder is now /job/crew/notes/").await;
+    choose_action(browser, "plan.txt", "Restore").await;
+    assert_eq!(browser.value_of("Path").await, "/job/crew/notes/plan.txt");
+    submit(browser, "Restore").await;
+    assert_eq!(owner.get("job/crew/notes/plan.txt").await.ok().text(), "first plan");
+    browser.press("Restore folder").await;
+    assert_eq!(browser.value_of("Path").await, "/job/crew/notes/");
 }

@@ -2,6 +2,7 @@
 
 mod access;
 mod commands;
+mod directories;
 mod faults;
 
 use reqwest::Method;

@@ -3,6 +3,7 @@
 //! An operation takes as many bounded steps as it needs. Each step is authorised.
 
 mod copy;
+pub mod directory_snapshots;
 pub mod query;
 mod restore;
 

@@ -26,7 +26,7 @@ use crate::rows::{OpResult, Refusal, Rows, add_path_keys, entry_at, file_or_pare
 use crate::schema::keys;
 use crate::schema::path::EntryPath;
 use crate::schema::saved::{self, SetRow};
-use crate::schema::values::{Attribute, Content, EntryRow, UsageRow};
+use crate::schema::values::{Attribute, Content, EntryRow, SERVICE_SINCE, UsageRow};
 use crate::tree::directory::{make_parents, missing_parents, track_path_size};
 use crate::tree::lost_files::{affecting_files, may_be_lost};
 use crate::tree::pending_encryption;
@@ -86,10 +86,12 @@ pub(super) fn restore(
     found.rows.iter().for_each(|(path, _)| add_path_keys(&target_of(path), tenant, &mut target_keys));
     context.batch.prefetch(target_keys)?;
     prefetch_contents(context.batch, tenant, &found.rows)?;
-    if from == to
+    let follows_renames = matches!(source, Source::Snapshot(_)) && context.version >= SERVICE_SINCE;
+    if (from == to || follows_renames)
         && let Some(origin) = Origin::find(context.batch, tenant, Some(source))?.filter(Origin::has_moves)
+        && (from == to || origin.locate(&from)?.path == to)
     {
-        check_audiences(context.batch, tenant, &origin, &mut found)?;
+        check_audiences(context.batch, tenant, &origin, &mut found, &target_of)?;
     }
     let usage_before = quota::usage(context.batch, tenant)?;
     let checks_losses = request.existing == Existing::Replace && context.version >= saved::SAFE_RESTORE_SINCE;
@@ -173,6 +175,7 @@ fn check_audiences(
     tenant: TenantId,
     origin: &Origin<'_>,
     batch: &mut Scanned<EntryRow>,
+    target_of: &dyn Fn(&[u8]) -> String,
 ) -> OpResult<()> {
     let mut checked = BTreeSet::new();
     let mut segments = 0;
@@ -184,35 +187,38 @@ fn check_audiences(
                 break;
             }
             segments += directories_in(&directory).count();
-            check_same_audience(rows, tenant, origin, &directory)?;
+            let target = target_of(&path);
+            check_same_audience(rows, tenant, origin, &directory, target.trim_end_matches(|c| c != '/'))?;
         }
         batch.rows.push((path, entry));
     }
     Ok(())
 }
 
-/// Refuses to restore entries to their original directory path if a rename has put it under other grants or settings.
+/// Refuses to restore the entries of `directory` to `target`, its original or present path, if a rename has put that under
+/// other grants or settings.
 fn check_same_audience(
     rows: &dyn Rows,
     tenant: TenantId,
     origin: &Origin<'_>,
     directory: &str,
+    target: &str,
 ) -> OpResult<()> {
-    let entries = directory_entries(rows, tenant, directory)?;
+    let entries = directory_entries(rows, tenant, target)?;
     let is_shared = |entry: &EntryRow| entry.has_grants() || entry.has_settings();
     if !entries.iter().any(is_shared) {
         return Ok(());
     }
     let governing = origin.governing_paths(directory)?;
-    let mut is_renamed = origin.locate(directory)?.path != directory;
-    for (path, entry) in directories_in(directory).zip(entries) {
+    let mut is_renamed = origin.locate(directory)?.path != target;
+    for (path, entry) in directories_in(target).zip(entries) {
         if governing.iter().any(|own| own.starts_with(path)) {
             continue;
         }
         is_renamed |= origin.move_of(entry.id)?.is_some();
         if is_renamed && is_shared(&entry) {
             let text = format!(
-                "after a rename, {directory:?} is no longer the directory that these files came from, and those \
+                "after a rename, {target:?} is no longer the directory that these files came from, and those \
                  with access to {path:?} could read them; restore the remaining files to another path"
             );
             return refuse(ErrorCode::PreconditionFailed, text);
