@@ -26,6 +26,7 @@ pub struct TreeUsage {
     pub name: String,
     /// Total size of the files. Duplicate files each count in full.
     pub logical_bytes: u64,
+    /// All entries except directories, so also links and mounts.
     pub files: u64,
     pub directories: u64,
     /// Bytes of uploads in progress.
@@ -46,6 +47,9 @@ pub struct TenantUsage {
     /// distinct bytes, and never in the cluster's status.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub distinct_bytes: Option<u64>,
+    /// How many of `files` are active mounts of shared namespaces. Never in the cluster's status.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mounts: Option<u64>,
 }
 
 /// A tenant, with its usage and quota.
@@ -65,6 +69,9 @@ pub struct Tenant {
     pub is_provisioner: bool,
     /// The provisioner that the tenant belongs to, or null.
     pub provisioner: Option<TenantId>,
+    /// How many of `files` are active mounts of shared namespaces.
+    #[serde(default)]
+    pub mounts: u64,
     /// The bytes that count against the quota, including uploads in progress. Present only if the quota counts
     /// distinct bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]

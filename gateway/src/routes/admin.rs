@@ -60,8 +60,12 @@ async fn whoami(Call { app, caller, .. }: Call<'_>) -> Result<api::Whoami, HttpE
 
 /// Returns the usage of the caller's tenant.
 async fn usage(Call { app, caller, .. }: Call<'_>) -> Result<api::TenantUsage, HttpError> {
-    let usage = own_tenant(app, &caller).await?.usage;
-    Ok(api::TenantUsage { distinct_bytes: usage.distinct_bytes, ..tenant_usage_json(&usage) })
+    let tenant = own_tenant(app, &caller).await?;
+    Ok(api::TenantUsage {
+        distinct_bytes: tenant.usage.distinct_bytes,
+        mounts: Some(tenant.mounts),
+        ..tenant_usage_json(&tenant.usage)
+    })
 }
 
 /// Lists volumes by ID. `lacking=true` selects sealed volumes that are under-replicated or divergent.

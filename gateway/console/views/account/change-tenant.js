@@ -1,11 +1,12 @@
 // The dialogs that rename, suspend and delete a tenant. Requests use its ID, because a name can be reused.
 
-import { Field, Name, Notice } from '../../components/basics.js';
+import { Field, Irreversible, Name } from '../../components/basics.js';
 import { Dialog } from '../../components/dialog.js';
 import { toast } from '../../components/toasts.js';
 import { call } from '../../lib/api.js';
 import { formatBytes, plural, visible } from '../../lib/format.js';
 import { html, useState } from '../../lib/preact.js';
+import { filesOf } from './quota.js';
 
 /** @typedef {(props: { tenant: Api.Tenant }) => View} TenantDialog */
 
@@ -43,7 +44,8 @@ export const SuspendTenantDialog = ({ tenant: { tenant, name } }) => {
 };
 
 /** @type {TenantDialog} */
-export const DeleteTenantDialog = ({ tenant: { tenant, name, files, logical_bytes: bytes } }) => {
+export const DeleteTenantDialog = ({ tenant: details }) => {
+  const { tenant, name, logical_bytes: bytes } = details;
   const [typed, setTyped] = useState('');
   const remove = async () => {
     await call('DELETE tenants/{tenant}', { params: { tenant } });
@@ -60,8 +62,8 @@ export const DeleteTenantDialog = ({ tenant: { tenant, name, files, logical_byte
       disabled=${!isConfirmed}
       onSubmit=${remove}
     >
-      <${Notice} tone="bad">
-        ${`This deletes the tenant with its users, keys and ${plural(files, 'file')} (${formatBytes(bytes)}). It cannot be undone.`}
+      <${Irreversible}>
+        ${`This deletes the tenant with its users, keys and ${plural(filesOf(details), 'file')} (${formatBytes(bytes)}).`}
       <//>
       <${Field} label=${html`Type <code><${Name} text=${name} wrap /></code> to confirm`}>
         <input name="confirmation" autofocus autocomplete="off" autocapitalize="off" onInput=${onInput} />

@@ -6,6 +6,7 @@ import { Empty } from '../../components/states.js';
 import { formatBytes, formatCount, formatPercent, plural } from '../../lib/format.js';
 import { html } from '../../lib/preact.js';
 import { linkTo } from '../../lib/router.js';
+import { filesOf } from '../account/quota.js';
 import { holdsOnlyIndex } from '../cluster/common.js';
 
 const TENANTS_SHOWN = 4;
@@ -73,7 +74,7 @@ export const Figures = ({ status }) => {
         value=${formatBytes(tenants && sum(tenants.map((tenant) => tenant.logical_bytes)))}
         detail=${isPartial ? scope : tenants && 'before savings and replicas'}
       />
-      <${Stat} label="Files" value=${formatCount(tenants && sum(tenants.map(({ files }) => files)))} detail=${scope} />
+      <${Stat} label="Files" value=${formatCount(tenants && sum(tenants.map(filesOf)))} detail=${scope} />
       <${Stat}
         label="Volume servers"
         value=${up}

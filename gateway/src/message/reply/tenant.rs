@@ -20,9 +20,9 @@ pub(crate) fn tree_usage_json(usage: &Usage) -> api::TreeUsage {
     }
 }
 
-/// Omits the distinct bytes, which the cluster's status does not show.
+/// Omits the distinct bytes and the mounts, which the cluster's status does not show.
 pub(crate) fn tenant_usage_json(usage: &Usage) -> api::TenantUsage {
-    api::TenantUsage { tenant: usage.tenant, usage: tree_usage_json(usage), distinct_bytes: None }
+    api::TenantUsage { tenant: usage.tenant, usage: tree_usage_json(usage), distinct_bytes: None, mounts: None }
 }
 
 pub(crate) fn tenant_json(tenant: &Tenant) -> api::Tenant {
@@ -37,6 +37,7 @@ pub(crate) fn tenant_json(tenant: &Tenant) -> api::Tenant {
             Some(Provisioning::ProvisionedBy(provisioner)) => Some(provisioner),
             Some(Provisioning::Provisioner) | None => None,
         },
+        mounts: tenant.mounts,
         distinct_bytes: tenant.usage.distinct_bytes,
     }
 }

@@ -8,11 +8,12 @@ use crate::access::accounts::{existing_tenant, find_tenant};
 use crate::access::authentication::{authenticate, require_tenant_access};
 use crate::access::provisioning::{oversees, require_key_manager, require_provisioner};
 use crate::command::TokenHash;
-use crate::limits::TENANTS_REPORTED_MAX;
-use crate::rows::{OpResult, Order, Rows, RowsError, Walk, first, read, refuse};
+use crate::limits::{NAMESPACES_PER_TENANT_MAX, TENANTS_REPORTED_MAX};
+use crate::rows::{OpResult, Order, Rows, RowsError, Walk, collect_keys, first, read, refuse};
 use crate::schema::keys::{self, Family, Key};
 use crate::schema::principals::principal;
 use crate::schema::provisioning::{Provisioning, provisioned_name, provisioned_names, provisioning};
+use crate::schema::shared_namespaces::memberships;
 use crate::schema::tenants::{UsedNameRow, imported_access_key};
 use crate::schema::values::{
     DeletedTenantRow, KeyRow, PrincipalRow, Row, TenantNameRow, TenantRow, UsageRow,
@@ -33,6 +34,8 @@ pub struct TenantInfo {
     /// When the tenant was suspended, in ms.
     pub suspended_ms: Option<u64>,
     pub usage: UsageRow,
+    /// The active mounts, which `usage` counts as files.
+    pub mounts: u64,
     pub provisioning: Option<Provisioning>,
 }
 
@@ -87,7 +90,9 @@ fn tenant(rows: &dyn Rows, id: TenantId) -> Result<TenantInfo, RowsError> {
         .ok_or_else(|| RowsError::Contradiction(format!("name index refers to missing tenant {id}")))?;
     let usage = read(rows, &keys::usage(id))?.unwrap_or_default();
     let provisioning = read(rows, &provisioning(id))?;
-    Ok(TenantInfo { id, name, created_ms, deleted_ms: None, suspended_ms, usage, provisioning })
+    let joined = collect_keys(rows, &memberships(id, true), Order::Forward, NAMESPACES_PER_TENANT_MAX)?;
+    let mounts = joined.len() as u64;
+    Ok(TenantInfo { id, name, created_ms, deleted_ms: None, suspended_ms, usage, mounts, provisioning })
 }
 
 fn deleted(rows: &dyn Rows, key: &[u8], row: DeletedTenantRow) -> Result<TenantInfo, RowsError> {
@@ -102,6 +107,7 @@ fn deleted(rows: &dyn Rows, key: &[u8], row: DeletedTenantRow) -> Result<TenantI
         deleted_ms: Some(deleted_ms),
         suspended_ms: None,
         usage,
+        mounts: 0,
         provisioning,
     })
 }
