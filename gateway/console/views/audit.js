@@ -7,8 +7,9 @@ import { Empty } from '../components/states.js';
 import { pagedTable } from '../components/table.js';
 import { call, send } from '../lib/api.js';
 import { formatTime } from '../lib/format.js';
-import { html, useState } from '../lib/preact.js';
+import { html } from '../lib/preact.js';
 import { refresh, usePages, useQuery, useSettled } from '../lib/query.js';
+import { useParameters } from '../lib/router.js';
 import { me } from '../lib/session.js';
 import {
   CATEGORIES,
@@ -35,6 +36,8 @@ const PERIODS = {
   720: 'Last 30 days',
   custom: 'Custom range',
 };
+/** The ID of the cluster's own log. Unlike a word, it cannot be a tenant's name. */
+const CLUSTER = '00000000-0000-0000-0000-000000000000';
 const NO_FILTERS = { path: '', period: '', from: '', to: '', action: '', outcome: '', stream: '' };
 
 /** @typedef {typeof NO_FILTERS} Filters */
@@ -59,7 +62,13 @@ async function loadPage(tenant, { path, period, from, to, action, outcome, strea
         }
       : { since_ms: period && Date.now() - Number(period) * HOUR_MS };
   const limit = action || outcome || stream ? BATCH_SIZE : PAGE_SIZE;
-  const query = { tenant, path: path.replace(/^\//, ''), order: 'newest', limit, ...range };
+  const query = {
+    tenant: tenant && `/tenant:${tenant}`,
+    path: path.replace(/^\//, ''),
+    order: 'newest',
+    limit,
+    ...range,
+  };
   /** @type {(record: Api.Record) => boolean} */
   const matches = (record) =>
     (!action || record.action === action) &&
@@ -148,9 +157,9 @@ const actionCell = (record) => html`
 export const Audit = () => {
   const [tenant, picker] = useTenant([
     ['', 'All tenants'],
-    ['cluster', 'Cluster records'],
+    [CLUSTER, 'Cluster records'],
   ]);
-  const [typed, setFilters] = useState(NO_FILTERS);
+  const [typed, setFilters] = useParameters(NO_FILTERS);
   const filters = useSettled(typed);
   const pages = usePages(
     (/** @type {Cursor | undefined} */ cursor, signal) => loadPage(tenant, filters, cursor, signal),
@@ -173,7 +182,7 @@ export const Audit = () => {
     ],
   });
   const showFolders = () => openDialog(html`<${AuditedFolders} tenant=${tenant || me().tenant_name} />`);
-  const folders = tenant !== 'cluster' && html`<${Button} icon="folder" onClick=${showFolders}>Audited folders<//>`;
+  const folders = tenant !== CLUSTER && html`<${Button} icon="folder" onClick=${showFolders}>Audited folders<//>`;
   const actions = html`${picker}${folders}<${Button} icon="refresh-cw" onClick=${refresh}>Refresh<//>`;
   return html`
     <${Page}

@@ -81,30 +81,33 @@ fn parse_cursor(cursor: &str, order: api::AuditOrder) -> Result<(Option<u64>, Ve
     parse().ok_or_else(|| Failure::new(ErrorCode::InvalidArgument, text))
 }
 
-/// Resolves a tenant name or ID. An ID may belong to a deleted tenant. The filer checks access to the log.
-async fn tenant(app: &App, caller: &Authenticated, name: &str) -> Result<Option<TenantId>, Failure> {
-    match name {
-        "" => Ok(None),
-        "cluster" => Ok(Some(CLUSTER)),
-        name => match name.parse() {
-            Ok(id) => Ok(Some(id)),
-            Err(_) => {
-                if let Some(namespace) = namespaces::at_path(app, caller, name).await? {
-                    return Ok(Some(namespace));
-                }
-                let identity = app.whoami(caller).await?;
-                if identity.tenant_name == name {
-                    return Ok(Some(identity.principal.tenant));
-                }
-                if !identity.principal.administrator {
-                    // Return the same error as the filer does for an ID.
-                    let message = "audit log not found, or this token may not read it";
-                    return Err(Failure::new(ErrorCode::NotFound, message));
-                }
-                find_tenant(app, caller, name).await.map(|tenant| Some(tenant.usage.tenant))
-            }
-        },
+/// Resolves the parameter `tenant`. An ID may belong to a deleted tenant. The filer checks access to the log.
+async fn tenant(app: &App, caller: &Authenticated, text: &str) -> Result<Option<TenantId>, Failure> {
+    if text.is_empty() {
+        return Ok(None);
     }
+    // No name has a slash, so the prefix can select a tenant that is called `cluster`.
+    let name = text.strip_prefix("/tenant:").unwrap_or(text);
+    if let Ok(id) = name.parse() {
+        return Ok(Some(id));
+    }
+    if let Some(namespace) = namespaces::at_path(app, caller, name).await? {
+        return Ok(Some(namespace));
+    }
+    let identity = app.whoami(caller).await?;
+    let is_own = identity.tenant_name == name;
+    // Only administrators can read the cluster's records.
+    if text == "cluster" && (identity.principal.administrator || !is_own) {
+        return Ok(Some(CLUSTER));
+    }
+    if is_own {
+        return Ok(Some(identity.principal.tenant));
+    }
+    if !identity.principal.administrator {
+        // Return the same error as the filer does for an ID.
+        return Err(Failure::new(ErrorCode::NotFound, "audit log not found, or this token may not read it"));
+    }
+    find_tenant(app, caller, name).await.map(|tenant| Some(tenant.usage.tenant))
 }
 
 fn parse_actor(text: &str) -> Result<PrincipalId, Failure> {

@@ -85,7 +85,8 @@ pub static LIST_AUDIT: Endpoint<(), AuditPage> =
         )
         .query(&[
             TENANT.describe(
-                "A tenant's name or ID (even a deleted tenant's), or `cluster` for cluster records.",
+                "A tenant's name or ID (even a deleted tenant's), or `cluster` for cluster records. \
+                 `/tenant:NAME` always means a tenant.",
             ),
             ACTOR,
             SINCE_MS,

@@ -4,7 +4,7 @@ import { call } from '../../lib/api.js';
 import { visible } from '../../lib/format.js';
 import { html, useState, useStore } from '../../lib/preact.js';
 import { useQuery } from '../../lib/query.js';
-import { linkTo, route } from '../../lib/router.js';
+import { linkTo, replaceAddress, route } from '../../lib/router.js';
 import { me } from '../../lib/session.js';
 
 /** Further tenants are reached from the list of tenants. */
@@ -34,7 +34,7 @@ export function useTenant(extra = []) {
   /** @type {(event: On<HTMLSelectElement>) => void} */
   const choose = ({ currentTarget: { value } }) => {
     // Navigating would take the keyboard focus from the picker.
-    history.replaceState(null, '', linkTo(current.view, value));
+    replaceAddress(linkTo(current.view, value));
     setChoice({ route: current, name: value });
   };
   const picker = html`
