@@ -4,9 +4,9 @@ use futures::future::join_all;
 use hay_cluster_client::VolumeClient;
 use hay_cluster_client::volume::Probe;
 use hay_common::cluster::{ClusterStatus, NodeStatus};
-use hay_common::limits::HEARTBEAT_DISCONNECT_GRACE;
 
 use crate::limits::STATUS_PROBED_SERVERS_MAX;
+use crate::message::reply::machines::is_reporting;
 
 /// Probes the volume servers, and describes those on which the two views differ.
 pub(crate) async fn link_warnings(volumes: &VolumeClient, cluster: &ClusterStatus) -> Vec<String> {
@@ -29,10 +29,6 @@ pub(crate) fn coverage_warning(cluster: &ClusterStatus) -> Option<String> {
             "this gateway checked its links to only {STATUS_PROBED_SERVERS_MAX} of {servers} volume servers"
         )
     })
-}
-
-pub(crate) fn is_reporting(server: &NodeStatus) -> bool {
-    server.last_heard_ms_ago.is_some_and(|ms| u128::from(ms) < HEARTBEAT_DISCONNECT_GRACE.as_millis())
 }
 
 fn warning(server: &NodeStatus, leader: &str, probe: Probe) -> Option<String> {

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use hay_cluster_client::machine_address::{MachineAddress, PortOffset};
 use hay_common::cluster::{ClusterStatus, GroupMember, NodeStatus};
+use hay_common::limits::HEARTBEAT_DISCONNECT_GRACE;
 
 #[derive(Default)]
 pub(crate) struct Machine<'a> {
@@ -49,6 +50,10 @@ pub(crate) fn voting_machine(machines: &[Machine<'_>], server: &NodeStatus) -> O
     let mut voters = machines.iter().filter(|machine| machine.has_voter());
     let own = voters.find(|machine| machine.servers.iter().any(|other| other.node == server.node))?;
     own.entry.as_ref().map(ToString::to_string)
+}
+
+pub(crate) fn is_reporting(server: &NodeStatus) -> bool {
+    server.last_heard_ms_ago.is_some_and(|ms| u128::from(ms) < HEARTBEAT_DISCONNECT_GRACE.as_millis())
 }
 
 impl<'a> Machine<'a> {

@@ -6,10 +6,9 @@ use hay_api as api;
 use hay_common::cluster::{GroupMember, NodeStatus};
 use hay_common::units::pluralize;
 
-use super::machines::Machine;
+use super::machines::{Machine, is_reporting};
 use super::survival::FILER_SILENCE_MAX;
 use crate::limits::STATUS_NAMED_MACHINES_MAX;
-use crate::operations::server_probes::is_reporting;
 
 /// What the status knows besides the machines.
 pub(crate) struct Context<'a> {
