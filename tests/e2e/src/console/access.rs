@@ -34,7 +34,7 @@ async fn go_to(browser: &Browser, path: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn console_states_the_reach_of_grants_shares_and_invitations() {
-    let _permit = cluster_permit().await;
+    let (_permit, _server) = (cluster_permit().await, shared_server());
     let (host, partner) = (tenant("console-host"), tenant("console-member"));
     let ann = user(&host, "console-host", "ann");
     let browser = start_as(&host).await;
@@ -110,7 +110,7 @@ async fn check_readers_of_joint_folder(browser: &Browser, host: &Api, ann: &Api)
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn console_offers_a_viewer_only_what_works() {
-    let _permit = cluster_permit().await;
+    let (_permit, _server) = (cluster_permit().await, shared_server());
     let owner = tenant("console-viewers");
     let viewer = user(&owner, "console-viewers", "bob");
     hay_as(&owner, "trash period 1d");
