@@ -389,6 +389,7 @@ pub struct FileVersion {
     pub is_latest: bool,
     pub is_delete_marker: bool,
     /// Whether it is the null version, and versioning is suspended.
+    #[serde(default)]
     pub is_replaced_next: bool,
     /// Redacted as in a listing if the caller cannot read it.
     pub entry: EntryInfo,

@@ -214,10 +214,13 @@ pub struct EntryTraits {
     pub versioning: Versioning,
     pub may_read_versions: bool,
     pub may_read_settings: bool,
+    #[serde(default)]
     pub displaces: Displaced,
     /// How long the trash keeps what a write displaces. `None` if it does not.
+    #[serde(default)]
     pub trash_replaced_ms: Option<u64>,
     /// The same for a delete.
+    #[serde(default)]
     pub trash_deleted_ms: Option<u64>,
 }
 
