@@ -1,7 +1,7 @@
 // Finds out whether and how a delete or a replacement can be undone. The upload page uses this, and has no Preact.
 
-import { call } from './api.js';
-import { formatDuration, visible } from './format.js';
+import { ApiError, call } from './api.js';
+import { formatDuration, plural, visible } from './format.js';
 import { nameOf, parentOf } from './paths.js';
 import { loadTraits } from './traits.js';
 
@@ -17,6 +17,9 @@ export const IRREVERSIBLE = 'This cannot be undone.';
 
 export const NAME_LOSES_VERSION =
   'Versioning is suspended and the trash is off. Adding or moving a file removes any older version of its old or new name that was written while versioning was off or suspended.';
+
+/** The statuses with which the server refuses a path. After any other failure, a loss cannot be ruled out. */
+const PATH_REFUSALS = [400, 403, 404];
 
 /** @type {Recovery} */
 export const UNKNOWN_RECOVERY = { outcome: 'unknown', text: 'You may not be able to undo this.' };
@@ -110,21 +113,40 @@ async function describe(change, paths, signal) {
 }
 
 /**
+ * Loads the traits of those paths that the caller can reach. The change itself reports why it cannot reach the others.
+ * @type {(paths: string[]) => Promise<Traits[]>}
+ */
+async function reachableTraits(paths) {
+  try {
+    return (await traitsOf(paths)).all;
+  } catch (error) {
+    if (error instanceof ApiError && !PATH_REFUSALS.includes(error.status)) throw error;
+  }
+  // The caller may have access to several folders, but not to the one around them.
+  const parents = paths.map(parentOf);
+  const folders = new Set(parents);
+  if (folders.size === 1) return [];
+  const found = [];
+  for (const folder of folders) found.push(...(await reachableTraits(paths.filter((_, at) => parents[at] === folder))));
+  return found;
+}
+
+/**
  * Returns a warning if giving files these names, or taking the names from them, loses a version. No file is replaced,
  * but while versioning is suspended, each change to a name removes its older null version.
- * @param {string[]} paths At least one.
+ * @param {string[][]} groups Each has at least one path.
  * @returns {Promise<string | undefined>}
  */
-export async function findVersionLoss(paths) {
-  // The change itself reports why a path is inaccessible.
-  const found = await traitsOf(paths).catch(() => undefined);
-  const lost = found?.all.find(
-    ({ displaces, trash_replaced_s: periodS }) => periodS === 0 && displaces !== 'nothing' && displaces !== 'file',
-  );
-  return (
-    lost &&
-    `${NAME_LOSES_VERSION} This ${lost.displaces === 'older_version' ? 'affects' : 'may affect'} "${visible(lost.path)}".`
-  );
+export async function findVersionLoss(groups) {
+  const all = (await Promise.all(groups.map(reachableTraits))).flat();
+  /** @type {(kind: Api.Displaced, verb: string) => string[]} */
+  const sentence = (kind, verb) => {
+    const [first, ...others] = all.filter((traits) => traits.displaces === kind && traits.trash_replaced_s === 0);
+    const rest = others.length > 0 ? ` and ${plural(others.length, 'other path')}` : '';
+    return first ? [`This ${verb} "${visible(first.path)}"${rest}.`] : [];
+  };
+  const affected = [...sentence('older_version', 'affects'), ...sentence('any_null_version', 'may affect')];
+  return affected.length > 0 ? [NAME_LOSES_VERSION, ...affected].join(' ') : undefined;
 }
 
 /**

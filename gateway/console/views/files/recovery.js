@@ -44,7 +44,7 @@ export async function confirmReplace(paths, replace) {
  * @returns {Promise<void>}
  */
 export async function confirmVersionLoss(...groups) {
-  const warning = (await Promise.all(groups.map(findVersionLoss))).find(Boolean);
+  const warning = await findVersionLoss(groups);
   if (!warning) return;
   return new Promise((resolve, reject) => {
     const agree = async () => resolve();
