@@ -90,6 +90,14 @@ def test_suspensions_and_rate_limits_hold_against_it(shop):
     shop.native("DELETE", route)
 
 
+def test_it_cannot_create_a_user_along_with_a_key(shop):
+    for tenant in shop.create().name, shop.name:
+        key = {"tenant": tenant, "name": "laptop", "access": "write", "user": "ann", "create_user": True}
+        shop.native("POST", "keys", json=key, expect=403)
+        # Both names are still free.
+        shop.admin("POST", "keys", json=key)
+
+
 def test_it_outlives_its_keys_and_only_they_have_the_role(shop):
     first, second = sorted(shop.create().name for _ in range(2))
     shop.admin("DELETE", "keys/main", params={"tenant": shop.name})
