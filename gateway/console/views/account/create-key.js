@@ -19,7 +19,7 @@ export const CreateKeyDialog = ({ tenant, who }) => {
   const { data, error } = useQuery((signal) => call('GET users', { query: { tenant, limit: ALL }, signal }), [tenant]);
   const { administrator } = me();
   const known = data?.users.find(({ name }) => name === text) ?? data?.users.find(({ name }) => name === text.trim());
-  const isNew = Boolean(data && text && !known);
+  const isNew = Boolean(data && text.trim() && !known);
 
   /** @type {(fields: Record<string, string>) => Promise<void>} */
   const create = async (fields) => {
