@@ -10,12 +10,12 @@ use crate::uploads::tenant;
 const OPEN_MENU: &str = "[role=menu]:popover-open";
 
 /// Runs a command whose arguments have no spaces.
-fn hay_as(api: &Api, command: &str) -> String {
+pub(super) fn hay_as(api: &Api, command: &str) -> String {
     run(&shared_server().url(), api, &command.split(' ').collect::<Vec<_>>())
 }
 
 /// Creates an ordinary user with a key that can write.
-fn user(tenant_key: &Api, tenant: &str, name: &str) -> Api {
+pub(super) fn user(tenant_key: &Api, tenant: &str, name: &str) -> Api {
     let admin = shared_server().api();
     hay_as(&admin, &format!("user create {tenant} {name}"));
     tenant_key.with_token(Some(&hay_as(&admin, &format!("key create {tenant} {name} --user {name}"))))

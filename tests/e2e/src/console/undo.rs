@@ -7,7 +7,8 @@ use futures::{StreamExt, stream};
 use reqwest::Method;
 use serde_json::json;
 
-use super::{assert_no_browser_errors, choose_action, open_view, sign_in, submit};
+use super::access::{hay_as, user};
+use super::{assert_no_browser_errors, choose_action, open_view, sign_in, submit, switch_to};
 use crate::harness::{Api, Browser, cluster_permit, shared_server};
 use crate::uploads::tenant;
 
@@ -31,6 +32,7 @@ async fn console_warns_of_losses_and_undoes_deletes() {
     check_suspended_versioning(&browser, &api, &upload).await;
     check_restore_over_a_file(&browser, &api).await;
     check_many_items(&browser, &api).await;
+    check_restore_into_separate_grants(&browser, &api).await;
     assert_no_browser_errors(&browser).await;
 
     browser.open(&format!("{}/ui/upload#token={}", server.url(), api.token().unwrap())).await;
@@ -173,4 +175,27 @@ async fn check_many_items(browser: &Browser, api: &Api) {
     let left = api.send(Method::GET, "/api/nfs/trash", &[], "").await.ok().json();
     let paths: Vec<_> = left["items"].as_array().unwrap().iter().map(|item| &item["path"]).collect();
     assert_eq!(paths, ["old/"]);
+}
+
+/// The user may not read the folder around the selected items.
+async fn check_restore_into_separate_grants(browser: &Browser, api: &Api) {
+    let ann = user(api, "console-undo", "ann");
+    for (folder, name) in [("inbox", "b"), ("records/drafts", "c"), ("records/notes", "d")] {
+        let path = format!("{folder}/{name}");
+        api.put(&path, "draft").await.ok();
+        hay_as(api, &format!("permission grant /{folder} --to user:ann --permission editor"));
+        api.delete(&path).await.ok();
+    }
+    set_trash(api, 0).await;
+    switch_to(browser, &ann).await;
+    open_view(browser, "Trash").await;
+    browser.shows_in("table", &["/inbox/b"]).await;
+    browser.press("Select all on this page").await;
+    browser.press("Restore").await;
+    browser.shows_in("dialog", &["3 files"]).await;
+    browser.press("Restore").await;
+    browser.shows_in("dialog", &[IRREVERSIBLE, r#"may affect "/records/notes/d" and 1 other path"#]).await;
+    browser.press("Continue").await;
+    browser.shows("Restored 3 items").await;
+    switch_to(browser, api).await;
 }
