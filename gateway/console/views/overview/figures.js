@@ -3,13 +3,16 @@
 import { Meter, Name } from '../../components/basics.js';
 import { Card, Stat } from '../../components/layout.js';
 import { Empty } from '../../components/states.js';
+import { call } from '../../lib/api.js';
 import { formatBytes, formatCount, formatPercent, plural } from '../../lib/format.js';
 import { html } from '../../lib/preact.js';
+import { useQuery } from '../../lib/query.js';
 import { linkTo } from '../../lib/router.js';
 import { filesOf } from '../account/quota.js';
 import { holdsOnlyIndex } from '../cluster/common.js';
 
 const TENANTS_SHOWN = 4;
+const FILES_REFRESH_MS = 5000;
 /** The status reports at most this many tenants, so a list of this length may be incomplete. */
 const TENANTS_REPORTED_MAX = 1000;
 /** The addresses of servers in a cluster that runs on one machine. Numbered directories are disks of their own. */
@@ -46,11 +49,21 @@ function capacityOf({ nodes, server_usage: usage }) {
   return disks.size > 0 ? capacity : null;
 }
 
+/**
+ * The status counts mounts as files. Only the list of tenants tells them apart.
+ * @type {(signal: AbortSignal) => Promise<number>}
+ */
+async function countFiles(signal) {
+  const { tenants } = await call('GET tenants', { query: { limit: TENANTS_REPORTED_MAX }, signal });
+  return sum(tenants.map(filesOf));
+}
+
 /** @type {(props: { status: Api.Status | null }) => View} */
 export const Figures = ({ status }) => {
   const { nodes, volumes, filer } = status ?? {};
   const capacity = status && capacityOf(status);
   const tenants = filer?.tenants;
+  const files = useQuery(async (signal) => tenants && countFiles(signal), [!tenants], FILES_REFRESH_MS).data;
   const isPartial = tenants && tenants.length >= TENANTS_REPORTED_MAX;
   const scope = tenants && `in ${isPartial ? 'the first ' : ''}${plural(tenants.length, 'tenant')}`;
   const isKnown = nodes?.every(({ alive }) => alive !== null);
@@ -74,7 +87,7 @@ export const Figures = ({ status }) => {
         value=${formatBytes(tenants && sum(tenants.map((tenant) => tenant.logical_bytes)))}
         detail=${isPartial ? scope : tenants && 'before savings and replicas'}
       />
-      <${Stat} label="Files" value=${formatCount(tenants && sum(tenants.map(filesOf)))} detail=${scope} />
+      <${Stat} label="Files" value=${formatCount(files)} detail=${scope} />
       <${Stat}
         label="Volume servers"
         value=${up}

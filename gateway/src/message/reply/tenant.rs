@@ -22,7 +22,12 @@ pub(crate) fn tree_usage_json(usage: &Usage) -> api::TreeUsage {
 
 /// Omits the distinct bytes and the mounts, which the cluster's status does not show.
 pub(crate) fn tenant_usage_json(usage: &Usage) -> api::TenantUsage {
-    api::TenantUsage { tenant: usage.tenant, usage: tree_usage_json(usage), distinct_bytes: None, mounts: None }
+    api::TenantUsage {
+        tenant: usage.tenant,
+        usage: tree_usage_json(usage),
+        distinct_bytes: None,
+        mounts: None,
+    }
 }
 
 pub(crate) fn tenant_json(tenant: &Tenant) -> api::Tenant {

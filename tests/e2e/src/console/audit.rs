@@ -1,8 +1,7 @@
 //! The audit log and the usage of a tenant that is called `cluster`, like the records of no tenant.
 
 use super::{assert_no_browser_errors, choose_action, open_view, run, sign_in};
-use crate::harness::{Browser, cluster_permit, shared_server};
-use crate::uploads::tenant;
+use crate::harness::{Browser, Server, cluster_permit};
 
 /// WebDriver's code for the key.
 const ARROW_DOWN: &str = "\u{e015}";
@@ -10,8 +9,11 @@ const ARROW_DOWN: &str = "\u{e015}";
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn console_opens_any_tenants_log_keeps_its_filters_and_counts_no_mounts() {
     let _permit = cluster_permit().await;
-    let server = shared_server();
-    let (url, admin, owner) = (server.url(), server.api(), tenant("cluster"));
+    // On the shared server, other tests would change the list of tenants and the number of files.
+    let server = Server::start();
+    let (url, admin) = (server.url(), server.api());
+    run(&url, &admin, &["tenant", "create", "cluster"]);
+    let owner = admin.with_token(Some(&run(&url, &admin, &["key", "create", "cluster", "first"])));
     let browser = Browser::start().await;
     run(&url, &owner, &["namespace", "create", "console-audit"]);
     owner.put("only.txt", "text").await.ok();
@@ -34,6 +36,8 @@ async fn console_opens_any_tenants_log_keeps_its_filters_and_counts_no_mounts() 
 
     browser.open(&format!("{url}/ui/#/usage/cluster")).await;
     browser.shows("1 file, 1 folder, 1 shared namespace").await;
+    open_view(&browser, "Overview").await;
+    browser.until(r"return /Files\s*1\s*in /.test(document.querySelector('.stats')?.textContent)").await;
     open_view(&browser, "Tenants").await;
     choose_action(&browser, "cluster", "Delete").await;
     browser.shows_in("dialog", &["and 1 file ("]).await;
