@@ -10,6 +10,12 @@ use super::machines::{Machine, is_reporting};
 use super::survival::FILER_SILENCE_MAX;
 use crate::limits::STATUS_NAMED_MACHINES_MAX;
 
+/// In a warning that only reports absent servers, their addresses follow one of these. Any other warning stays, because
+/// it may be about data.
+const ABSENCE_PHRASES: [&str; 2] = [" cannot reach ", " are down "];
+/// The remedy of a risk that absent servers cause. Other risks outlast the outage.
+const ABSENCE_REMEDY: &str = "bring back ";
+
 /// What the status knows besides the machines.
 pub(crate) struct Context<'a> {
     /// The warnings of this gateway's probes, which name only servers that run.
@@ -35,7 +41,12 @@ pub(crate) fn take_outage(
     let other_dead = up.iter().flat_map(|machine| &machine.servers).filter(|server| !server.alive);
     let other_dead: BTreeSet<&str> = other_dead.map(|server| server.address.as_str()).collect();
     let follows = |text: &str| names_any(text, &addresses) && !names_any(text, &other_dead);
-    let is_symptom = |warning: &mut String| follows(warning) || context.risks.contains(warning);
+    let is_symptom = |warning: &mut String| {
+        if context.risks.contains(warning) {
+            return warning.contains(ABSENCE_REMEDY);
+        }
+        ABSENCE_PHRASES.iter().filter_map(|phrase| warning.split_once(*phrase)).any(|(_, rest)| follows(rest))
+    };
     let mut symptoms: Vec<String> = warnings.extract_if(.., is_symptom).collect();
 
     let mut effects = vec![silent_roles(&down)];
@@ -60,14 +71,16 @@ pub(crate) fn take_outage(
     })
 }
 
-/// A machine without votes or data is left out, because the cluster is healthy without it.
+/// A machine without votes or data is left out, because the cluster is healthy without it. So is one with only volume
+/// servers, whose silence may be that of one process or disk.
 fn is_down(machine: &Machine<'_>, context: &Context<'_>) -> bool {
     let holds_data = machine.servers.iter().any(|server| server.volumes > 0 || server.shards > 0);
-    // Just after an election no volume server has reported, so their silence alone proves nothing.
-    let has_members = machine.members().next().is_some();
-    let is_silent = |server: &&NodeStatus| !is_reporting(server) && (has_members || !server.alive);
+    // Just after an election no volume server has reported, so a failed master alone proves nothing.
+    let is_silent =
+        |server: &&NodeStatus| !is_reporting(server) && (machine.entry.is_some() || !server.alive);
     let addresses = machine.addresses().collect();
     (machine.has_voter() || holds_data)
+        && machine.members().next().is_some()
         && machine.members().all(is_absent)
         && machine.servers.iter().all(is_silent)
         && !context.link_warnings.iter().any(|warning| names_any(warning, &addresses))
@@ -189,7 +202,8 @@ mod tests {
         for (masters, filers, servers, expected) in [
             ("a:1 b:1!", "a:3 b:3!", "a:2 b:2! b:202!", Some("machine b is down")),
             ("a:1 a:11!", "a:3 a:13!", "a:2 a:12!", Some("machine a:11 is down")),
-            ("a:1 b:1!", "a:3 b:3!", "a:2 b:2! c:2!", Some("machines b and c are down")),
+            ("a:1 b:1! c:1!", "a:3 b:3!", "a:2 b:2! c:2!", Some("machines b and c are down")),
+            ("a:1", "a:3", "a:2 b:2!", None),
             ("a:1 b:1!", "a:3 b:3", "a:2 b:2!", None),
             ("a:1 b:1!", "a:3 b:3!", "a:2 b:2! b:202", None),
             ("a:1", "a:9", "a:5! a:6!", None),
@@ -201,24 +215,33 @@ mod tests {
 
     #[test]
     fn machine_that_answers_the_gateway_or_holds_nothing_is_not_reported() {
-        let mut layout = Layout::new("a:1", "a:3", "a:2 b:2!");
+        let mut layout = Layout::new("a:1 b:1!", "a:3", "a:2 b:2!");
         let link_warnings = &["volume server b:2 is running".to_owned()];
         assert_eq!(layout.reason(&Context { link_warnings, ..CALM }), None);
-        layout.2[1].volumes = 0;
+        // The server has yet to report to a new leader.
+        layout.2[1].alive = true;
+        assert_eq!(layout.reason(&CALM), None);
+        (layout.2[1].alive, layout.2[1].volumes, layout.0[1].voter) = (false, 0, false);
         assert_eq!(layout.reason(&CALM), None);
     }
 
     #[test]
     fn outage_takes_only_the_warnings_that_follow_from_it() {
         let layout = Layout::new("a:1 b:1!", "a:3 b:3!", "a:2 a:202! b:2!");
-        let mut warnings = ["a:1 cannot reach b:1; check", "a risk", "down: a:202, b:2.", "b:22 is slow"]
-            .map(str::to_owned)
-            .to_vec();
-        let risks = &["a risk".to_owned()];
+        let taken = ["a:1 cannot reach b:1; check", "these are down and hold data: b:2.", "bring back b:1"];
+        let kept = [
+            "these are down and hold data: a:202, b:2.",
+            "a:1 cannot reach b:22",
+            "b:1 cannot reach a:1",
+            "volumes are mixed. Waiting for b:2: restore",
+            "only one replica",
+        ];
+        let mut warnings: Vec<String> = taken.into_iter().chain(kept).map(str::to_owned).collect();
+        let risks = &["bring back b:1", "only one replica"].map(str::to_owned);
         let context = Context { risks, under_replicated: 2, ..CALM };
         let outage = take_outage(&layout.machines(), &context, &mut warnings).unwrap();
-        assert_eq!(warnings, ["down: a:202, b:2.", "b:22 is slow"]);
-        assert_eq!(outage.symptoms, ["a:1 cannot reach b:1; check", "a risk"]);
+        assert_eq!(warnings, kept);
+        assert_eq!(outage.symptoms, taken);
         assert_eq!(outage.effects[0], "there is no answer from 1 master, 1 filer and 1 volume server");
         assert_eq!(outage.effects[1], "2 volumes are under-replicated");
         assert!(outage.next_step.ends_with("`hay cluster replace-machine b:1 NEW`"));
