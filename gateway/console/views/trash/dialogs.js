@@ -104,7 +104,9 @@ const RESTORE = {
   // Newer items go first, so that a path gets its latest content, and a folder returns before what left it earlier.
   requestsMax: 1,
   apply: async (entry) => {
-    const { skipped } = await restore({ from: `/${itemOf(entry).address}` }, 'Restore this item on its own.');
+    const { address, may_restore: mayRestore } = itemOf(entry);
+    if (!mayRestore) throw new Error('Only an editor of its folder can restore this item.');
+    const { skipped } = await restore({ from: `/${address}` }, 'Restore this item on its own.');
     if (skipped > 0) throw new Error(`${plural(skipped, 'entry', 'entries')} could not be restored.`);
   },
 };
@@ -113,7 +115,7 @@ const RESTORE = {
 export const RestoreSelectionDialog = (batch) => {
   const newestFirst = batch.entries.toSorted((a, b) => itemOf(b).id - itemOf(a).id);
   const prepare = async () => {
-    await confirmVersionLoss(newestFirst.map(pathOf));
+    await confirmVersionLoss(newestFirst.filter(({ item }) => item.may_restore).map(pathOf));
     return {};
   };
   return html`

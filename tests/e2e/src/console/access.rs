@@ -115,7 +115,7 @@ async fn console_offers_a_viewer_only_what_works() {
     let viewer = user(&owner, "console-viewers", "bob");
     hay_as(&owner, "trash period 1d");
     hay_as(&owner, "public-link policy --creators viewers");
-    for path in ["reports/q3.txt", "notes/old.txt", "desk/draft.txt"] {
+    for path in ["reports/q3.txt", "notes/old.txt", "desk/draft.txt", "desk/memo.txt"] {
         owner.put(path, "first").await.ok();
     }
     let versioning = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
@@ -155,10 +155,19 @@ async fn console_offers_a_viewer_only_what_works() {
 }
 
 async fn check_trash(browser: &Browser, owner: &Api) {
-    for path in ["notes/old.txt", "desk/draft.txt"] {
+    for path in ["notes/old.txt", "desk/draft.txt", "desk/memo.txt"] {
         owner.delete(path).await.ok();
     }
     open_view(browser, "Trash").await;
+    browser.press("Select memo.txt").await;
+    browser.press("Select old.txt").await;
+    browser.press("Restore").await;
+    browser.shows_in("dialog", &["2 files"]).await;
+    browser.press("Restore").await;
+    browser.shows_in("dialog", &["Restored 1 of 2 items", "Only an editor of its folder"]).await;
+    submit(browser, "Close").await;
+    owner.get("desk/memo.txt").await.ok();
+
     choose_action(browser, "draft.txt", "Restore").await;
     submit(browser, "Restore").await;
     owner.get("desk/draft.txt").await.ok();
