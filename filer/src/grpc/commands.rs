@@ -55,6 +55,7 @@ fn apply_limits(action: &mut Action) -> Result<(), Failure> {
         Action::Administer(administer) => {
             if let Change::MakeKey(NewKey { secret, .. })
             | Change::ImportKey { key: NewKey { secret, .. }, .. }
+            | Change::MakeKeyWithPolicy { key: NewKey { secret, .. }, .. }
             | Change::MakeUserWithKey { key: NewKey { secret, .. }, .. }
             | Change::ReplaceSecret { secret, .. }
             | Change::RotateKey { secret, .. } = &administer.change
