@@ -74,6 +74,7 @@ async fn requirements_sharing_examples_work_verbatim() {
         "imports": 0,
         "password": false,
         "locked": false,
+        "missing": false,
         "on_revoke": "withdraw",
     });
     assert_eq!(created, expected);

@@ -307,7 +307,8 @@ mod tests {
             panic!("expected a streamed source")
         };
         let rejection = br#"{"error":{"code":"quota_exceeded","message":"quota exceeded"}}"#;
-        let started = br#"{"upload_id":"ab","kind":"resumable","path":"x","complete":false,"received_bytes":0}"#;
+        let started =
+            br#"{"upload_id":"ab","kind":"resumable","path":"x","complete":false,"received_bytes":0}"#;
         let (client, log) = start_mock(vec![
             Step::Respond(response("200 OK", "", br#"{"uploads":[]}"#)),
             Step::Respond(response("201 Created", "", started)),
