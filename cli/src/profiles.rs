@@ -1,4 +1,8 @@
 //! `hay login`, `hay logout` and `hay profile …`.
+//!
+//! The current profile is the last source of a token, so `hay login` cannot redirect a script. Its token goes only to
+//! its own servers, so a mistyped `--server` cannot leak it. Removing it selects no other profile, which would switch
+//! stores unnoticed.
 
 use std::io::{self, IsTerminal};
 use std::path::Path;

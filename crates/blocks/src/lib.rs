@@ -4,6 +4,9 @@
 //! - A *block* is about 8 KiB of data, cut by content, so that an insertion changes only the blocks around it.
 //! - A *recipe* describes a chunk as ranges of a stored file, the *base*, and new bytes.
 //! - A *frame* is 64 KiB of data, compressed if that makes it smaller.
+//!
+//! Blocks are not a delta's parts. Each part would become a stored chunk, and only 2,048 fit. A block's hash has 16
+//! bytes. A collision cannot give wrong data, because the chunk's SHA-256 is verified.
 
 mod blocks;
 mod compression_rule;

@@ -1,5 +1,16 @@
 //! Computes a file's content hash from a stream of bytes, as the server does: the chunk's hash for a single
 //! chunk, otherwise the manifest root. Chunks are 8 MiB unless other sizes are given.
+//!
+//! No hash state is stored. If a client declares or signs the SHA-256 of a body of one chunk, the gateway uses the
+//! verified value as the chunk's hash. One side of a transfer hashes a byte twice only in these cases:
+//!
+//! - A client declares or signs the SHA-256 of several chunks, or uses S3's chunk signatures. The hash of one range
+//!   cannot be derived from those of others.
+//! - Data is rechunked, or is the remainder of a delta. The stored chunks have other boundaries than those that were
+//!   sent.
+//! - An SSE-C upload is signed. The signature covers the plaintext, and the chunk's hash covers the ciphertext.
+//! - The changed ranges of a delta are compared at the base's boundaries before the upload's are known.
+//! - `hay sync` compares a changed file of the same size up to the first difference, and the delta then starts again.
 
 use ring::digest::{Context, SHA256};
 

@@ -2,6 +2,11 @@
 //!
 //! jemalloc reuses large buffers instead of returning each to the kernel. It takes minutes to compile, so no library
 //! may use this crate: the quick build leaves it out.
+//!
+//! Rust code uses jemalloc, because glibc's allocator either retains far more than it uses or faults every large buffer
+//! in again. jemalloc also starts large buffers at random page offsets. Otherwise, data copied to just after a gRPC or
+//! TLS header would lie 5 to 9 bytes further into its page than its source does. At that distance, glibc 2.36 on AMD
+//! Zen 3 copies 2 GB/s instead of 33.
 
 use std::ptr::null_mut;
 

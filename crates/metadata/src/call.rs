@@ -5,6 +5,12 @@
 //! the field may be a restriction. A new field of a request must therefore be omitted while it is unset, with
 //! `#[serde(default, skip_serializing_if = "…")]`. A new field of a reply needs `#[serde(default)]`. Neither is
 //! possible in a type that is also encoded with postcard.
+//!
+//! The guard checks a caller's role against the method. The filer then checks the role against the request, and refuses
+//! a request that arrives through another method than its own.
+//!
+//! To detect an unknown field, the filer encodes each request again, and refuses it unless the bytes are the same. A
+//! command, request or field that a filer does not know fails with `overloaded`, which clients retry during an upgrade.
 
 use hay_common::ids::TenantId;
 use hay_common::model::LocatedChunk;

@@ -4,6 +4,9 @@
 //! Values only rise, from `No` through `Unknown` to `Yes`, until nothing changes. The result is the least
 //! fixpoint, so cycles terminate and grant nothing. The search is breadth first and stops as soon as the root
 //! is `Yes`.
+//!
+//! A depth-first search would either cache wrong denials inside cycles or walk every path. In an exclusion (A but not
+//! B), B is evaluated to its final result before it is used, so no relation may depend on its own negation.
 
 use std::collections::HashMap;
 

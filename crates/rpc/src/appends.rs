@@ -1,5 +1,8 @@
 //! Both ends of `Volume.Append` and `Volume.Replicate`, which carry the data of all large uploads, as described in
 //! `parts`.
+//!
+//! A chunk is sent only once it is complete, because its hash decides whether it is a duplicate and how it is
+//! encrypted. Sending it earlier would also let a slow client hold a volume server's memory.
 
 use std::future::poll_fn;
 

@@ -1,4 +1,7 @@
 //! Both ends of `Volume.Read`, which carries the data of all large downloads, as described in `parts`.
+//!
+//! A read of over 64 KiB is streamed. Ranges over 1 MiB have a connection of their own, so that slow downloads delay no
+//! shorter reads.
 
 use std::future::poll_fn;
 use std::pin::Pin;

@@ -1,4 +1,8 @@
 //! OpenTelemetry spans. The gateway decides whether a request is sampled, and no other request has any span.
+//!
+//! Spans use the OpenTelemetry API directly. With `tracing-opentelemetry`, instrumented code creates a span before the
+//! sampler discards it. Here the gateway decides once, and an unsampled request makes no span in any process. Each call
+//! carries its own `traceparent`, because a multiplexed stream serves many requests.
 
 use std::fmt;
 use std::sync::OnceLock;

@@ -3,6 +3,9 @@
 //! tonic's channel passes each call through two tasks and its reply through a third, which costs more than
 //! the rest of a small call. Most small calls are also multiplexed on one stream of this channel (see
 //! `multiplex`).
+//!
+//! Request ids are excluded from HTTP/2 header compression, because they keep changing and would evict the credential
+//! from its table.
 
 use std::future::{Future, poll_fn};
 use std::io;

@@ -1,4 +1,11 @@
 // The client of the public HTTP API. The type checker derives `Api` from docs/openapi.json.
+//
+// A 403 can refuse one request or the whole token, and a response to `HEAD` has no body that says which. So after each
+// 403 the console calls `whoami`, which needs no permission. If that is refused too, the session ends with the server's
+// reason.
+//
+// A `whoami` call every three seconds detects a lost server or revoked token. A read that takes 30 seconds counts as a
+// lost connection only if `/healthz` fails too, because a gateway without a quorum holds requests for longer.
 
 import { sentenceOf } from './format.js';
 import { probe } from './probe.js';

@@ -1,5 +1,10 @@
 // Names and paths that the user types. A name loses its outer spaces, unless an entry already has it.
 // The upload page uses this too, so nothing here may import Preact.
+//
+// The API stores any name, so only the console and the upload page trim, and every path field uses this module. If a
+// name has outer spaces, `HEAD` requests find the longest part of the path that exists. That part and the field's
+// initial text stay as they are. A request that fails for another reason than a missing or hidden path stops the
+// action.
 
 import { ApiError, send } from './api.js';
 

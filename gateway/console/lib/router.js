@@ -1,4 +1,6 @@
 // The current view, which is kept in the address as `#/VIEW/PATH?PARAMETERS`.
+//
+// A change of the parameters replaces the history entry, so typing adds no steps to Back.
 
 import { encodePath } from './api.js';
 import { useMemo, useStore } from './preact.js';

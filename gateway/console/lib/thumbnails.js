@@ -1,4 +1,10 @@
 // Thumbnails of photos. The server decodes no images, so the browser reads each original and scales it down.
+//
+// An image decoder in the gateway would parse untrusted files in a process that serves every tenant.
+//
+// The grid reads with the token, because each presigned URL costs a metadata command and an audit record. A `Range`
+// header holds each read to the listed size, even if the file has grown. The tab keeps the last 1,000 thumbnails in
+// memory, by path and ETag, until the user signs out.
 
 import { contentTypeOf } from './content-types.js';
 import { dataUrlOf, readStart } from './file-content.js';

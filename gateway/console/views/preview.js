@@ -1,5 +1,11 @@
 // A file's content and details. Stored content never runs in this origin: HTML is shown as text, SVG as an image, and
 // PDF in the browser's own viewer.
+//
+// A preview adds one history entry with the address of the view below it. Back therefore closes the preview without
+// reloading the view, and closing it in another way steps back too. Forward does not reopen it.
+//
+// A tenant's link policy can shorten presigned URLs. If a player fails after its URL has expired, the console creates a
+// new URL and resumes at the same position.
 
 import { Badge, Button, Name } from '../components/basics.js';
 import { Dialog, openDialog } from '../components/dialog.js';

@@ -1,4 +1,9 @@
 //! Counts the requests of each caller, for `hay top`, for the metrics by tenant and for usage reports.
+//!
+//! `hay top` shows the activity of all gateways, but gateways do not know each other. Every two seconds, each one that
+//! has had requests sends its totals of the last 30 seconds to the leading filer, which keeps them in memory for six
+//! seconds. A report replaces the previous one, so a lost or repeated report distorts nothing, and a new leader has all
+//! figures after one interval. A report lists up to 500 callers, and adds up the others for at most 2,000 tenants.
 
 pub(crate) mod reports;
 mod series;

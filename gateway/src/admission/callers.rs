@@ -1,4 +1,14 @@
 //! Finds the tenant of a request, and keeps the accounts of active tenants current.
+//!
+//! The gateway asks the filer for a token's tenant, and remembers it for 10 seconds. Until a caller is known, and if
+//! its token is refused, it counts against one shared tenant, in which each client address is a key.
+//!
+//! A request counts as administration if its caller is a cluster administrator and it concerns no file. The
+//! administrator's file requests are ordinary, because small installations use that key for everything.
+//!
+//! Once a second, a gateway reads the limits and the suspension of the tenants that it has recently served. The bodies
+//! of a suspended or deleted tenant's transfers then fail at their next bytes. Another tenant's running download of a
+//! file that the suspended one has granted can finish.
 
 use std::collections::HashMap;
 use std::sync::Arc;

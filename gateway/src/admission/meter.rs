@@ -1,5 +1,7 @@
 //! Passes on the data of a request or response body at the tenant's rate, and ends it if the tenant is
 //! suspended. Bytes are counted as they flow, so neither a large transfer nor a missing length escapes a limit.
+//!
+//! Time spent waiting for a limit does not count when the gateway checks whether a body arrives too slowly.
 
 use std::pin::Pin;
 use std::sync::Arc;

@@ -6,6 +6,11 @@
 //!
 //! Attribution affects only scheduling. The filer still authorises every request. Every credential passes here,
 //! whatever its port, so this is also where a gateway refuses privileged ones.
+//!
+//! The reserves are finite, because memory and connections are. If one tenant after another takes all the `transfers`
+//! that it can, the second and third get about their equal shares, the fourth gets 300, and the eighth none. Transfers
+//! never occupy the last sixteenth of the connections, and a refused HTTP/1.1 request closes its connection, so
+//! administrators can still connect.
 
 mod accounts;
 mod callers;

@@ -1,4 +1,7 @@
 //! Copies of the fragments that sequential uploads have just stored, so that merging them needs no read.
+//!
+//! The cache may hold a quarter of the chunk budget, in addition to that budget. It keeps only fragments that need no
+//! encryption, and they are used only if they are the ones that the filer lists.
 
 use bytes::Bytes;
 use hay_common::ids::UploadId;

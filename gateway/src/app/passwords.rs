@@ -3,6 +3,15 @@
 //!
 //! The salt is derived from the share's reference or the link's URL, which are not stored either. Stolen
 //! metadata is therefore not enough to guess passwords offline.
+//!
+//! The gateway hashes passwords one at a time with PBKDF2-HMAC-SHA-256 (600,000 rounds). Without offline guessing,
+//! Argon2 would add nothing.
+//!
+//! A link's password is normalised to NFC first. Half of its 128-bit salt is only in the URL. No cluster key enters the
+//! hash, so a rotation affects these links like any other.
+//!
+//! Guesses from many addresses are bounded by the gateway's one hashing thread, where they count against the tenant of
+//! the link's creator. A flood can use up that tenant's share of the hashing, but no other's.
 
 use std::num::NonZeroU32;
 

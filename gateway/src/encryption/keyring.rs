@@ -1,4 +1,13 @@
 //! Master keys from several *sources*, such as a file and Vault, for moving from one to another.
+//!
+//! Each wrapped secret names its master key, and the name selects the source that unwraps it: the key file or one of
+//! two Vault keys. A move is therefore an ordinary rotation, which replaces each secret's row atomically and stores no
+//! state of its own. A separate setting selects the source that wraps, so that every gateway can unwrap with the new
+//! key before any wraps with it.
+//!
+//! The name of a Vault key omits the server's address and namespace, which can change while the key stays the same. A
+//! gateway refuses two sources with one name, because rotation would skip the old key's secrets and the status would
+//! hide them.
 
 use std::sync::Arc;
 

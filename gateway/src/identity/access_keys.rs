@@ -1,4 +1,13 @@
 //! Access key ids and their stored secrets, generated or imported (docs/design/access-control.md).
+//!
+//! Audit records name access key ids, so an import reserves its id with a permanent row. Generated ids are too many for
+//! such rows, so they end in a keyed checksum by which an import recognises them. Older ids without the checksum are
+//! reserved only while their key exists.
+//!
+//! Replacing an imported secret removes the row of its HMAC. Temporary S3 credentials and the gateways' cached secrets
+//! lead to that row, so they end without a message to the gateways. A gateway reads the secret again when a signature
+//! does not match its cached one. A permanent row keeps the old secret from returning, which would revive its sessions
+//! and URLs.
 
 use hay_cluster_client::FilerClient;
 use hay_cluster_client::filer::s3::{ANONYMOUS, BucketRequest, RequestContext, S3Read};

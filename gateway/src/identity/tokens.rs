@@ -13,6 +13,11 @@
 //! mask hides the key's hash from the token's holder.
 //!
 //! A session token may continue with `-` and a payload in base64url, which the tag also covers.
+//!
+//! A temporary token cannot create or rotate keys, because a thief could then outlast its expiry.
+//!
+//! A JWT would let its header select the algorithm. Permissions inside the token would outlive the key. A row per token
+//! would need a write and a cleanup. Ed25519 would cost more, and no third party verifies these tokens.
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;

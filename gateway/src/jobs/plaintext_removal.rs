@@ -3,6 +3,9 @@
 //!
 //! A compaction rewrites much to erase little. The job therefore runs one at a time, and lets each residue wait, so
 //! that one compaction covers many files.
+//!
+//! A residue first waits for one grace period, or 24 if it is costly to erase, which limits how often each file is
+//! rewritten. Compacting the metadata can purge log entries that the off-site copy lacks, which costs a new base.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,8 @@
 //! Limits the memory for the indexes of zip archives.
+//!
+//! A zip file ends with an index of its entries, which stays in memory until then. That memory is reserved first, so an
+//! oversized request fails immediately. Spilling it would put file names on the gateway's disk. The `zip` and
+//! `async_zip` crates use more memory per entry, and cannot limit it.
 
 use std::sync::Arc;
 

@@ -1,6 +1,9 @@
 //! Memory budget for large responses that are built in memory. The connection takes such a body at once,
 //! which ends the request even if the client reads nothing. The bytes therefore stay charged until they are
 //! written.
+//!
+//! A listing counts against `responses` only after it is built. Reserving its largest possible size first would make a
+//! listing of one file wait for clients that read long ones slowly.
 
 use bytes::Bytes;
 use hay_common::clock::SharedClock;

@@ -5,6 +5,13 @@
 //! otherwise be stored as the client's data.
 //!
 //! The directory must be on a disk. On a tmpfs, spilled data stays in memory, outside all budgets.
+//!
+//! Spill files leave 64 MiB free above the free-space reserve, and beyond their first GiB take at most half of the
+//! usable space. Each body has its own file, because one large file would need an allocator.
+//!
+//! A slow client's file is given to the disk every 256 KiB. Linux would otherwise write hundreds of megabytes at once,
+//! and every sync would wait behind them. A fast client's file is usually deleted before it is written. The early
+//! write-back trades a little latency for fewer stalls.
 
 mod cipher;
 mod closer;

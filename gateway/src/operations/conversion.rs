@@ -1,5 +1,12 @@
 //! Encrypts existing contents: reads each weak copy, stores it again, and has the filer switch to the new copy
 //! (docs/design/encryption.md).
+//!
+//! If the tenant has dropped the content meanwhile, the new copy is collected. A temporary upload would switch the
+//! tenant's row too, but would need free quota.
+//!
+//! For `hay encryption apply`, the client holds the scan's cursor, and each request handles up to 64 chunks or about 16
+//! MiB. The servers thus keep no job, and a new run skips what is encrypted. A rename can move a file behind the
+//! cursor, so the client ends with a second scan that only counts.
 
 use futures::future::join_all;
 use hay_cluster_client::filer::conversion::{ConversionStep, WeakChunk};

@@ -5,6 +5,20 @@
 //!
 //! Chunks of the upload, and of a base that the new file replaces, already count against the quota. The new manifest
 //! gets *credit* for them until its commit (docs/design/quotas-and-usage.md).
+//!
+//! - Only a readable file gives credit, and only if the base has its ETag. The caller then knows these chunks, so a
+//!   refusal reveals nothing about the tenant's other contents.
+//! - The credit is at most the size of its source. A repeated range counts again, or one file could grow exponentially
+//!   under a quota on distinct bytes.
+//! - Bytes that the gateway stores again get none, because they may be new contents.
+//! - The upload gives way. Under a quota, the gateway aborts it just before the commit, so that concurrent writes never
+//!   see its chunks counted twice. If the client has not allowed that, it waits until the commit is refused. Only an
+//!   upload with a SHA-256 of zeros gives credit, because it can never become a file of its own.
+//! - A kept version counts in full under a logical quota. With the trash or versioning, an edit therefore needs quota
+//!   for the whole new file. One query predicts this, before the manifest is built and for a client's dry run.
+//!
+//! A delta has its own route because a concatenation merges short chunks. Without merging, the client can predict the
+//! ETag, and the gateway checks it before publishing.
 
 use std::sync::Arc;
 

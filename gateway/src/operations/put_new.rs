@@ -2,6 +2,15 @@
 //!
 //! Each commit requires that its path is free, so concurrent writes cannot overwrite each other. The loser of a race
 //! commits the bytes that it has already received under the next name.
+//!
+//! Upload links of folders use this. Storing under a temporary name and renaming would show that name in the change
+//! feed and in a bucket's versions.
+//!
+//! The filer collects the new copy of a refused single-chunk file, so the gateway appends that chunk again from memory.
+//!
+//! The search is bounded. The gateway checks six names, all at once, so that latency does not reveal how many are
+//! taken. If none is free, or after two lost races, it takes a random number below 10¹², which a visitor cannot occupy
+//! beforehand.
 
 use std::sync::Arc;
 

@@ -2,6 +2,14 @@
 //!
 //! A read has two steps, so that a handler can evaluate preconditions and ranges between them: [`look_up`]
 //! returns the entry, and [`read_range`] its bytes.
+//!
+//! A GET of a single-chunk file uses the entry's location hint, which may be stale. It cannot yield other bytes,
+//! because the needle's key derives from the content hash. If the read fails, the gateway asks the filer before it
+//! sends a status. It starts again if the file has changed, and reports damage only if the filer confirms the location.
+//! Multi-range requests, archives and copies cannot start again, so they use no hints.
+//!
+//! If a stale hint names servers that hang, the read waits for their timeouts: 10 s with one replica. A shorter limit
+//! would need a timer for every read.
 
 use std::ops::Range;
 use std::sync::Arc;

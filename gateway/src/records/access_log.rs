@@ -1,4 +1,10 @@
 //! Writes records as JSON lines. A thread formats and writes them, so that no request waits for the disk.
+//!
+//! The gateway has its own bounded queue and writer thread instead of `tracing-appender`, for three reasons:
+//!
+//! - The queue holds records, so JSON is formatted outside the request's path. That crate queues formatted bytes.
+//! - The thread reopens the file for each batch, at most every 10 ms, so any tool can rotate it.
+//! - Records lost to a write error are counted, like those lost to a full queue.
 
 use std::fs::OpenOptions;
 use std::io::{self, Write};

@@ -1,5 +1,15 @@
 //! Writes a record for each request: to the access log, to its trace, and to the server's log if it was slow or
 //! has failed.
+//!
+//! Observing a request must not make it wait, and clients must not be able to make logs, metrics or memory grow without
+//! bound.
+//!
+//! A request's record names its caller, its outcome and where its time went. It travels with the response's body, and
+//! is written when the body has been sent or discarded. It therefore covers streaming, and requests whose client has
+//! gone. Its text is built only if a log or a trace needs it.
+//!
+//! The message of a client's error is omitted, because it can quote credentials. The log's rate is also limited by
+//! tenant, so that one tenant's failures do not hide another's. A record also omits headers and queries.
 
 mod access_log;
 mod record;

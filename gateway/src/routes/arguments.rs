@@ -1,4 +1,9 @@
 //! Prepares the arguments of a handler from its endpoint's definition.
+//!
+//! A caller with an invalid token gets 401 instead of a validation error. Before it reads a JSON body, the dispatcher
+//! verifies the token and any administrator's or manager's role, so that a caller without them cannot make the gateway
+//! wait or buffer. Handlers that stream files or reserve memory for a batch get the validated query and the unread
+//! body. Lenient endpoints, such as a download, parse a parameter only when it applies.
 
 use hay_api::{AccessLevel, BodyType};
 use hay_cluster_client::filer::Whoami;

@@ -1,4 +1,17 @@
 //! Transfers within chunks: block lists, reads of many ranges, and chunks that are uploaded as recipes.
+//!
+//! A request names the cutter's parameters, so a gateway with other ones refuses it instead of returning blocks that
+//! never match.
+//!
+//! Block lists and recipes read the base as a download does, with its access checks and audit records. They do not
+//! promote cold data, and refuse a revocable import and an SSE-C object.
+//!
+//! A small request can make the gateway read and write 8 MiB, so the tenant's rate limits count plain bytes, and at
+//! least 8 KiB for each range. The gateway declines work that would take over 5 s at the limit, and the client
+//! transfers the whole chunk.
+//!
+//! The gateway builds a response of ranges in memory, which is why it is limited to 2 MiB. If it compressed while it
+//! sent, the client could not tell the two times apart.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -1,5 +1,12 @@
 //! The browser upload page. It is static and needs no authentication: it calls the API with the token that
 //! the user enters (docs/design/large-files.md).
+//!
+//! `/ui/upload` keeps its token in `sessionStorage`; a cookie would require CSRF protection on every route. Stored
+//! files cannot run as pages of the gateway's origin, because they need a token in a header and are sandboxed. Serving
+//! other pages on that origin through a proxy would expose the token.
+//!
+//! The page embeds tus-js-client unmodified, so building needs no Node.js. Small files use PUT, since tus costs two
+//! requests and about four commits.
 
 use std::sync::LazyLock;
 

@@ -1,4 +1,6 @@
 //! `PATCH` of a file: appends to it or overwrites a byte range.
+//!
+//! An append needs `?append=true`, so that a proxy that drops `Content-Range` cannot turn an overwrite into one.
 
 use hay_api as api;
 use hay_common::error::Failure;

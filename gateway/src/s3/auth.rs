@@ -3,6 +3,8 @@
 //!
 //! Secrets are cached without expiry. A verified signature only yields the token's hash, which the filer checks
 //! on every call. Revocation is therefore immediate.
+//!
+//! A wrong signature never reaches the filer, and is not audited.
 
 use std::sync::Arc;
 

@@ -1,4 +1,7 @@
 //! STS, which exchanges a key or an external issuer's token for temporary S3 credentials.
+//!
+//! Issuing is audited in the stream `guests`, because a table catalog may ask for a session with each query, and must
+//! not evict the records of permission changes. Issuing and disabling reuse the actions `create_key` and `set_role`.
 
 use std::sync::Arc;
 use std::time::Duration;

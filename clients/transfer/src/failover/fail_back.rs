@@ -1,4 +1,7 @@
 //! The return: copies a promoted target back to its source, and admits the writers there again.
+//!
+//! A promotion leaves the mirror's position in the target alone. A return removes it once both directories are equal
+//! and read-only, so that the mirror can start without a state file.
 
 use hay_api::{FenceRole, FenceSettings};
 use hay_transfer_types::Error;

@@ -1,9 +1,35 @@
-//! Moves the writers of a mirrored directory to the target, and back (docs/design/failover.md).
+//! Moves the writers of a mirrored directory to the target, and back.
 //!
 //! A directory's *fence* makes its store refuse writes. The fence's role also records how far a failover has come, so
 //! the stores hold all state, and each command can be repeated after a crash at any step.
 //!
 //! `stage` and `unmirrored` decide without I/O.
+//!
+//! The invariant is that an acknowledged write is either in the source after a return, or was overwritten by a later
+//! write, or is in the return's snapshot and report.
+//!
+//! Grants cannot take the place of a fence, because they add up and do not bind managers. A bucket policy cannot cover
+//! a root or a shared namespace, and any tool that sets the policy would remove the fence. The filer checks the fences
+//! in the command that commits a write. So once a fence is stored, no refused write is acknowledged, whenever it began.
+//!
+//! The role decides who may write:
+//!
+//! - A target that is `protected` admits the mirror, and one that is `promoted` every caller except the mirror.
+//! - A target that is `protecting`, `promoting` or `returning` admits no caller.
+//! - A source that is `demoted` admits no caller, and one that is `restoring` the return's copy.
+//!
+//! A run identifies the writer. A mirror or a return claims the fence with a random number, and sends that with each
+//! write. Applications may share its key, and a fence that admitted the key would let the copy delete their writes.
+//!
+//! A run writes only what its fence selects. A copy in transit therefore cannot overwrite a write that was acknowledged
+//! after a release or a promotion. The mirror reads the fence only to learn why it must stop.
+//!
+//! The commands keep no local state. A fence has its role, the mirror's user, source and patterns, and an id that names
+//! the directory's snapshot. A repeated command therefore finds its snapshot, and reports the same writes although it
+//! has overwritten them. A source that was released may have accepted writes, so it gets a new id and a new snapshot.
+//!
+//! Each change of a fence is conditional on its revision, and so is a claim. A command fails if another has changed the
+//! fence since it was read.
 
 mod copy_back;
 mod directory;

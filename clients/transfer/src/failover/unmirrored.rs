@@ -1,4 +1,11 @@
 //! Finds the writes that a mirror never copied, from listings. No I/O.
+//!
+//! A promotion takes a snapshot of the target while no caller can write it. That is exactly what the mirror had copied.
+//! A return lists the paths at which the source differs both from this snapshot and from the target's present state.
+//!
+//! The source's change feed would need no snapshot. But it expires after a week, a restored source rejects the mirror's
+//! position, and a position does not show which paths had failed. Without the snapshot, the return lists every
+//! difference between the sites, which includes all unmirrored writes.
 
 use serde::Serialize;
 

@@ -1,6 +1,10 @@
 //! Writes downloaded files below one local directory. Each directory is opened relative to its parent without
 //! following symlinks, so no stored name can escape. An existing file is overwritten as by `cp`, even through
 //! a symlink; see [`overwrite`].
+//!
+//! Each file is written under a temporary name and synced before it is renamed into place, which costs about 0.5 ms on
+//! an SSD. A power failure thus leaves the old or the new file, and a late write error is reported for the file that it
+//! concerns. One final `syncfs` would also wait for other programs' writes.
 
 mod remove;
 mod rename;

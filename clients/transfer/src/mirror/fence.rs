@@ -2,6 +2,15 @@
 //!
 //! A mirror *claims* the fence with a random number, its *run*, and sends that with every write. The store accepts
 //! such a write only while the run holds the fence, so no check here has to be in time.
+//!
+//! A mirror deletes or overwrites whatever its source lacks, including a write that the target has acknowledged. In a
+//! loop of mirrors, that can be a new file whose copy has yet to arrive. No search finds every loop, since one can pass
+//! through any number of stores, subdirectories and names for a directory.
+//!
+//! Instead, each path has one kind of writer. Users write only paths without a fence, and a following mirror changes
+//! only paths that its own fence selects. The stores enforce both, so no arrangement of mirrors loses a user's write. A
+//! path passes to a mirror only in `hay failover protect`, which asks about each file that differs. A mirror that
+//! fenced by itself would undo a release or a promotion at its next restart.
 
 use hay_api::{FenceRole, FenceSettings};
 use hay_transfer_types::{Error, ErrorKind};

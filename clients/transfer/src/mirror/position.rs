@@ -2,6 +2,10 @@
 //!
 //! It is a cursor of the source's feed, saved before the changes up to it are applied. A source that does not know
 //! the cursor is older than the target. Unlike the state file, the position cannot get lost without the target.
+//!
+//! The mirror saves the position before each group of changes, and once an hour. Saving less often would miss a restore
+//! to a time between the last save and the last copy. Each start tests this position against the source, but replays
+//! nothing from it. An expired position proves nothing, so without a state file the operator must confirm the source.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,8 @@
 //! Repeats the source's renames in the target. That only saves work: both paths are compared afterwards.
+//!
+//! A comparison sees only that a content has left one path and appeared at another. That does not prove a rename, and
+//! the target's grants would follow a renamed file. The target therefore copies its own file, which sends no data. The
+//! mirror renames it only if the quota refuses the copy.
 
 use futures::future::try_join_all;
 use hay_transfer_types::Error;

@@ -1,4 +1,7 @@
 //! The position of a run without `--follow`. It shares its place in the target with that of a following mirror.
+//!
+//! A single run saves the position, and tests it after listing. One that has expired or names another source does not
+//! stop it, since such runs may be weeks apart, or merge several sources.
 
 use std::collections::BTreeMap;
 

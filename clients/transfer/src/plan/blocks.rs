@@ -1,8 +1,13 @@
-//! Finds the blocks of a file's changed chunks in a base (docs/design/transfers.md).
+//! Finds the blocks of a file's changed chunks in a base.
 //!
 //! The *target* is the file that is being made. A *segment* is a range of the base whose blocks are listed together.
 //! The *window* has the segments around the position where the next chunk is expected, so memory does not grow with
 //! the files.
+//!
+//! Uploads, downloads and copies between stores compare blocks in the same way. They list only the parts of the base
+//! that no whole chunk matched, and only within 16 MiB of the position where the next changed chunk is expected. That
+//! position follows each chunk's longest match, so shifts may add up to any size. After 32 MiB in which under 2%
+//! matched, the comparison stops until a whole chunk matches again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

@@ -1,7 +1,25 @@
-//! Finds the chunks of a stored file in a local file (docs/design/transfers.md). All I/O is passed in.
+//! Finds the chunks of a stored file in a local file. All I/O is passed in.
 //!
 //! A *shift* is a chunk's local offset minus its stored one. Chunks are hashed at the last shift that matched. After a
 //! difference, samples of later chunks, their *anchors*, are searched for at growing intervals.
+//!
+//! An anchor is 1 KiB of a stored chunk, at a position that its hash chooses. For an upload and for a download, the
+//! client works as follows:
+//!
+//! 1. It fetches the chunk list, and verifies it against the ETag.
+//! 2. It hashes the local bytes of each chunk at the last shift that matched, starting with zero.
+//! 3. After a mismatch, it fetches the anchors of later chunks, with eight concurrent range requests. These chunks lie
+//!    at growing intervals, so an unrelated file costs few requests.
+//! 4. It looks for an anchor at the last shift, at the shift that aligns the files' ends, and then at least 8 MiB to
+//!    each side. SHA-256 confirms a candidate. The search stops after two candidates, because repetitive data has many.
+//! 5. After a match, it tries the new shift backwards until three chunks in a row differ, and continues with step 2.
+//!
+//! On one side, the search also covers the difference in size that is still unexplained, which finds large insertions
+//! and removals. These longer searches read at most one file's size in all.
+//!
+//! Anchors follow an insertion even in a file with fixed chunks, and need no stored signatures. Clients cannot compute
+//! content-defined boundaries instead, because these depend on a secret that most tenants have in common, and that the
+//! server therefore does not hand out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

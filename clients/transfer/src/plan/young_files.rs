@@ -2,6 +2,10 @@
 //!
 //! Deleting such a *young* file takes nothing from what the target had an hour ago, so it does not count against
 //! the limit on deletions. Only the path itself is exempt: a creation never offsets the deletion of another file.
+//!
+//! Files that a full comparison has copied are not exempt. The exemption follows the file through renames, and ends
+//! when another file is renamed onto it. Creations are never subtracted from deletions: replacing every file by an
+//! encrypted one would then count as zero.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

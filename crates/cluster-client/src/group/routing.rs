@@ -3,6 +3,10 @@
 //! A tenant's commands share transactions on one filer, and would conflict on two. Every gateway therefore ranks
 //! the filers for a tenant by rendezvous hashing, and uses the first that works. Any filer can serve any call, so
 //! a stale or wrong route costs only time.
+//!
+//! The gateway asks a filer for a request's tenant, and remembers it for a minute. The gateway skips a filer that is
+//! unavailable or serves no waiting call for 3 seconds, until a probe succeeds. One slow call is not enough, because
+//! moving tenants would add conflicts to a slow database.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;

@@ -1,6 +1,9 @@
 //! Implementation of the disk interface on the operating system's file system.
 //!
 //! The optimisations need Linux. Elsewhere only the client runs, and the defaults of the interface apply.
+//!
+//! Files on tmpfs are read on the request's thread. Linux refuses `RWF_NOWAIT` there, which would otherwise send every
+//! read to the blocking pool. Read-ahead with `POSIX_FADV_WILLNEED` showed no gain and is not used.
 #![cfg_attr(not(target_os = "linux"), allow(dead_code, unused_imports))]
 
 use std::fs::{self, File};

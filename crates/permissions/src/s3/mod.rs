@@ -1,6 +1,9 @@
 //! Access control of the S3 API: bucket policies and access control lists.
 //!
 //! These types are stored in rows and log commands, so enum variants may only be appended.
+//!
+//! Principals are stored by id, so that a reused name inherits nothing. Changing the evaluation needs a new
+//! state-machine version.
 
 mod acl;
 mod assumption;

@@ -3,6 +3,14 @@
 //!
 //! On its own stream, a small call spends several times its actual work on headers, tasks and serial
 //! wake-ups. Concurrent multiplexed calls share that overhead, including the system calls.
+//!
+//! Beyond 4 MiB of queued calls, further ones use their own streams. One drawback is that a server that resumes after a
+//! pause starts the queued calls before it reads that they were cancelled.
+//!
+//! Large replies are interleaved in 64 KiB pieces, because repeating the call on its own stream would execute it twice.
+//! `Carry` is a method of every service, and names each call's method as text. A separate service would have to be
+//! registered on every port, another protocol would need its own port, and numeric method ids would need a central
+//! list.
 
 mod client;
 mod driver;

@@ -1,5 +1,11 @@
 //! Mutual TLS between processes. Both ends present a certificate that names their role. By default the CA is
 //! derived from the cluster key, so a cluster needs no further set-up.
+//!
+//! - One port serves TLS and plaintext, because addresses are stored in the Raft groups and the volume map.
+//! - A client falls back to plaintext only if the reply is not a TLS record. A timeout or a certificate error does not
+//!   show that the peer lacks TLS.
+//! - A client waits for the server's first bytes. In TLS 1.3 it would otherwise learn of its rejection during a call,
+//!   whose outcome would be unknown.
 
 mod accept;
 mod connect;

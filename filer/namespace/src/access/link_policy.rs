@@ -1,4 +1,13 @@
 //! What the link policy of a tree allows a caller: public links, and the lifetime of presigned URLs.
+//!
+//! The state machine checks the policy when it creates a link or records a new presigned URL, and the filer checks it
+//! at each use of a link. A change therefore writes one row instead of revoking thousands.
+//!
+//! The server cannot tell the console's downloads from `hay presign`, so it shortens presigned URLs instead of refusing
+//! them. Their creation time is not in the signature, so a policy cannot apply to existing ones.
+//!
+//! An S3 client signs its own URLs, so the filer limits another tenant's at each use, by the signing time. A signer can
+//! state a future time, just as it can pass on its key: the limit prevents casual publication only.
 
 use hay_common::ids::TenantId;
 use hay_metadata::presigned::{LinkAllowance, LinkCreators, LinkPolicy};

@@ -1,4 +1,17 @@
 //! What a provisioner may do (docs/design/access-control.md).
+//!
+//! A provisioner is a tenant, so it has a name, keys and an audit log, and outlives any key. Each provisioned tenant
+//! records its provisioner. The role lists the changes that it allows, so a new kind of change is refused. A
+//! provisioner manages only its own tenants, and cannot lift a suspension or a rate limit.
+//!
+//! Only the tenant's own keys hold the role, because only an administrator can create those. A manager could pass it
+//! on. A provisioner never gets the secret of a user's key, because a manager can add identities. A tenant that gets an
+//! administrator's key leaves its provisioner in the same commit.
+//!
+//! No existing tenant or key becomes a provisioner or an administrator. `--refuse-privileged` relies on that: the
+//! filer's answer that a token has neither role cannot become wrong, so a gateway reuses the one that it caches for
+//! admission, and tenants' requests cost no further call. For any other token, known or not, the gateway asks the filer
+//! on each request, and refuses the request if it gets no answer.
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::TenantId;

@@ -1,4 +1,7 @@
 //! Decides whether the owner of an event rule still has access to the rule's directory.
+//!
+//! Events reveal file names, so delivery checks the present access of a rule's owner. The owner is a user or tenant and
+//! never a key, so replacing a key ends no rule.
 
 use hay_common::ids::{PrincipalId, TenantId};
 use hay_metadata::keys::Access;

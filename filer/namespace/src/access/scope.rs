@@ -2,6 +2,17 @@
 //! of the token's key. A request or action that is not listed here is refused.
 //!
 //! Lookups, listings and manifests are checked by the functions that serve them, which also know about links.
+//!
+//! A scope is the token's tree, path, access and size limit. A token follows no link or mount, and never deduplicates.
+//!
+//! - The scope holds the path's length and digest. A caller thus keeps a fixed size, and other requests allocate
+//!   nothing.
+//! - The tree is resolved only at creation. A request's prefix is compared, never looked up, so it reveals no tenant or
+//!   mount.
+//! - Uploads are stored under an id that derives from the principal and the scope, without the size limit. The existing
+//!   rules for principals then isolate and limit them. A limit for all tokens of a key would let one visitor block the
+//!   others.
+//! - Parts for concatenation are refused. They have no path, so they would escape the quota of the visitor's directory.
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{TenantId, UploadId};

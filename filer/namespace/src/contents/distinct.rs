@@ -2,6 +2,12 @@
 //!
 //! Only a tenant whose quota counts them has the counter. A scan in hash order builds it in bounded steps.
 //! Meanwhile, writes adjust it for the contents that the scan has passed (docs/design/quotas-and-usage.md).
+//!
+//! The sum changes only with a content's first and last reference, so a delete needs no search and cannot raise it. The
+//! quota counts logical bytes until the scan is complete.
+//!
+//! Rechunking needs quota for a second copy, because the new chunks are new contents. Without that quota, a multipart
+//! object keeps the chunks of its parts.
 
 use hay_common::ids::{ContentHash, TenantId};
 

@@ -2,6 +2,10 @@
 //!
 //! Each upload records the bytes that added no content, and its end subtracts exactly those. An `id` is that of an
 //! unpublished manifest or of a multipart upload.
+//!
+//! A writer who measures the free space with refused uploads can still infer whether data was a duplicate: after
+//! completing it, after replacing a part or ending one of two uploads of the same data, or just after an abort, because
+//! new contents are freed in the background.
 
 use hay_common::ids::TenantId;
 

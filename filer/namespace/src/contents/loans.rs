@@ -2,6 +2,12 @@
 //!
 //! A *loan* row only names the upload and its path. What it borrows is computed whenever a write would otherwise be
 //! refused, so a delete, a rename or a new setting can leave no stale credit.
+//!
+//! - For each path, the borrowed bytes are the smaller of its largest upload and the file that a completion would free.
+//! - Every write is checked without the borrowed bytes, so a replacement takes no quota from other writers.
+//! - The completion of an upload with a loan is checked like a new write. Other completions only move bytes that have
+//!   already fitted.
+//! - A directory lends even with the trash, which its quota does not count.
 
 use std::collections::BTreeMap;
 

@@ -3,6 +3,18 @@
 //!
 //! An upload's row records what was counted for it, and closing the upload subtracts exactly that. Uploads from
 //! before [`SINCE`] therefore need no conversion.
+//!
+//! The usage row has separate totals for open uploads, so reported usage, soft limits and charges do not include them.
+//!
+//! - Short appends leave additional chunks at the end of a sequential upload, and each of them counts. Numbered chunks
+//!   need no such count, because only the last may be short. The exception is an upload for a copy between stores, in
+//!   which every chunk counts.
+//! - Uploads that can replace a file may exceed the limit on objects by 32. These are uploads to an existing path,
+//!   unless S3 keeps the old version, and parts for a tus concatenation, whose path is not known yet. Their data must
+//!   still fit the limit on bytes.
+//! - Files and directories are also checked without the uploads. Otherwise a tenant could rename the old file, complete
+//!   the upload as a new one, and repeat that without end.
+//! - The result of a completed upload, which is kept for a day, does not count.
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::TenantId;

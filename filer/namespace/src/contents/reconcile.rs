@@ -1,5 +1,11 @@
 //! Queries for comparing the metadata with the volumes: which needles are orphans, and which copies should
 //! exist.
+//!
+//! `hay fsck --cluster` counts a needle as an orphan only after two days, by both log time and the filer's clock.
+//!
+//! The check also reads the first byte of each referenced copy, which is lost if every replica reports it missing or
+//! corrupt. Comparing one hash of each volume's needle names instead would need metadata ordered by volume, which would
+//! slow every write.
 
 use hay_common::ids::{ContentHash, Cookie, NeedleKey, VolumeId};
 use hay_common::model::{Copy, Location};

@@ -2,6 +2,22 @@
 //!
 //! The counters give the exact encoded size of all copies, but neither their uncompressed size nor which of
 //! them are still referenced. Both are measured on a sample and scaled to the exact total.
+//!
+//! The measurement reads one snapshot of the metadata:
+//!
+//! 1. The logical size is the sum of all usage rows, including uploads in progress.
+//! 2. The filer reads the first 50,000 copies, a uniform sample because they are ordered by hash. It skips backups and
+//!    copies marked for deletion.
+//! 3. For up to 2,000, weighted by size, it takes the uncompressed size from a reference. Copies without one are
+//!    garbage.
+//! 4. Unless that covered every copy, it scales the sums to the exact encoded total and reports `"estimated":true`.
+//!
+//! The call fails beyond a million tenants or backup parts.
+//!
+//! The status also measures the queue of unreferenced copies that await garbage collection. Multiplying their number by
+//! an average size would miss one large deleted file among small ones. The status therefore reads the sizes of the
+//! copies in the delete queue, and checks for up to 2,000 that they are still unreferenced. Beyond 4,096 queued copies
+//! it uses the sample above, because the start of the queue is not representative.
 
 use std::collections::BTreeSet;
 use std::ops::Range;

@@ -4,6 +4,14 @@
 //! A denial in another tenant's tree is counted twice, independently. The caller's log groups by the tenant
 //! name as the caller wrote it, so it does not reveal which tenants exist. The owner's log groups by the
 //! tenant's id, so a caller cannot hide from it by first trying many invented names.
+//!
+//! Denials are grouped by caller, action, outcome and tree, and written with the first path. As a filer's unwritten
+//! records grow, it merges further denials:
+//!
+//! - Beyond 16 for one caller, they omit the tree in the caller's log.
+//! - Beyond 16 for one owner, or 128 for all, they omit the caller in the owner's log.
+//! - Beyond 128 for all callers, they omit the caller, and go to the cluster-wide log.
+//! - Beyond 512 for all owners, they appear only in the caller's log.
 
 use std::collections::BTreeMap;
 

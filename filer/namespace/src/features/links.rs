@@ -4,6 +4,21 @@
 //! target directly. A revocation therefore disables the link in the same commit, and a link reveals nothing
 //! that the caller could not otherwise see. Links are followed only once, so there are no cycles
 //! (docs/design/sharing.md).
+//!
+//! A link needs no invitation. One tenant consents by allowing the write, the other by granting the target.
+//!
+//! The target is a path, so the link follows a file that a rename replaces. The link also stores the id of its first
+//! target. For a caller without access, that id distinguishes the errors `link_revoked` (it still exists) and
+//! `link_dangling` (it is gone), without revealing a new entry at the path.
+//!
+//! Writes follow the link of an ordinary user or another tenant only once it is accepted, because it could redirect
+//! them even after its creator lost access. The acceptance names the target and records the link's path, since an
+//! editor can replace or move the link. Checking the creator's rights would cost a lookup, and fail once the creator is
+//! deleted. Administrator rights do not apply through a link, so a malicious one cannot exploit them.
+//!
+//! A link is read-only until its tenant accepts it if another tenant or an ordinary user placed it, or another tenant
+//! renamed it. So is a moved link that was created in a directory that the target's tenant could edit. Writes do not
+//! follow links in another tenant's tree, and never follow one with an administrator's rights.
 
 use hay_common::audit::{Action as AuditAction, Event};
 use hay_common::error::ErrorCode;

@@ -5,6 +5,13 @@
 //! its last reference is dropped, it is removed immediately with its bytes, as there is no needle to delete.
 //! A needle that was packed for a copy that no longer needs it is recorded as an unreferenced copy and
 //! collected normally.
+//!
+//! The leader checks the token, conditions and quota first, to keep most rejected bytes out of the log.
+//!
+//! Staged bytes replace the tenant's copy in a volume. If the filer declines to stage them, the commit fails with
+//! `copy_gone`, unless the tenant's copy is staged too. The gateway then verifies that copy or stores the bytes in a
+//! volume, and retries with the same sequence number. With a new one, a delayed first attempt could resurrect a deleted
+//! file.
 
 use hay_common::encryption::Encryption;
 use hay_common::error::ErrorCode;

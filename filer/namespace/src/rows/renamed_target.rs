@@ -1,4 +1,14 @@
 //! Finds the directory of a link after its owner has renamed it, or one above it (docs/design/sharing.md).
+//!
+//! The owner's tree does not know the links into it, and a rename of an ancestor could affect any number of them. Each
+//! directory rename is therefore recorded under its old path. If nothing has a link's path, the filer takes the newest
+//! rename of that path or an ancestor, applies the later renames in order, and compares the id of the directory at the
+//! result. If it differs, the filer tries the next older rename. A link needs no ids of ancestors for this, so links of
+//! any age follow.
+//!
+//! Whatever has the old path wins, and the link follows its original directory again once that path is free. A link
+//! follows the last 65,536 directory renames of the tree, and gives up after 512 lookups: each rename that it examines
+//! takes one for each directory in the path.
 
 use std::ops::Range;
 

@@ -1,5 +1,9 @@
 //! Lists and aborts the uploads that count against a tree's quota but are not resumable: S3's multipart uploads, and
 //! the data of single requests. Their rows name no principal, so only the tree's managers reach them.
+//!
+//! The data of a single request is an unpublished manifest, which records no path or principal. The listing for
+//! managers finds these in the expiry index, so a PUT writes no further row. An abort drains the manifest, and the late
+//! commit is refused because the manifest is gone or lacks its first chunks.
 
 use std::collections::{BTreeMap, BTreeSet};
 

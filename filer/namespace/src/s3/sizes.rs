@@ -1,5 +1,12 @@
 //! Measures a bucket in bounded steps (docs/design/quotas-and-usage.md). The steps read different snapshots, so the
 //! size of a large bucket that is being written is approximate.
+//!
+//! A filer scans a bucket when a client asks for its size, and keeps the result in memory. A periodic scan would read
+//! large buckets that nobody asks about.
+//!
+//! The request waits two seconds for the scan, and otherwise returns the previous size with its time. A bucket is not
+//! scanned again if the change feed shows no change to it. After a scan of more than 10,000 rows, the filer reuses the
+//! result for 20 times the scan's working time.
 
 use hay_common::ids::{EntryId, TenantId};
 use hay_metadata::buckets::BucketSize;

@@ -2,6 +2,9 @@
 //!
 //! Each step is authorised for the key that will be written. A caller that only a bucket policy or ACL admits
 //! can therefore finish a large upload, and gains no rights in the native API.
+//!
+//! S3 has its own filer calls for these steps, because the native ones name no path, and would have to admit everyone
+//! whom any policy might allow.
 
 use hay_common::chunking::Chunking;
 use hay_common::encryption::{Encryption, WrappedKey};

@@ -3,6 +3,9 @@
 //! A file's *arrival* is the latest of its write and the *stamps* on its path. A move stamps only its top entry, so its
 //! cost does not depend on the directory's size. A stamp is an attribute, which moves and ends with its entry. A write
 //! also leaves one, because its time can be backdated and does not order two commands.
+//!
+//! A restore writes every entry anyway, and stamps each: a stamp on an existing directory would also cover the files
+//! that never left it.
 
 use hay_common::ids::TenantId;
 

@@ -1,6 +1,10 @@
 //! The directories in which a tenant has its own reads, overwrites, deletes and renames recorded (docs/design/access-control.md).
 //!
 //! The setting follows a rename. Unlike other policies it outlasts its directory, or an editor could end it.
+//!
+//! A flag in the tenant's row spares other tenants the lookup. The records use the same streams and actions as other
+//! records. They form chains of their own under a second id, so that they evict no other records. A command's removals
+//! are merged beyond 20, so that one recursive delete does not evict the stream.
 
 use hay_common::audit::{Action, Chain, Event, Stream};
 use hay_common::error::ErrorCode;

@@ -2,6 +2,9 @@
 //!
 //! An entry's id cannot tell, because editors save by giving the name to a new file. So each link has a row under its
 //! path, which notes when the name was vacated. A file that takes the name within [`LINKED_FILE_GRACE`] is the same one.
+//!
+//! The code that appends to the change feed updates the row, so no way of deleting or moving can miss it. Two times in
+//! the feed's row spare other writes the lookup.
 
 use std::ops::Range;
 

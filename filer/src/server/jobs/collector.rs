@@ -3,6 +3,12 @@
 //!
 //! Only the leader runs it. A deposed leader does no harm, because it deletes only copies that the log has
 //! permanently marked.
+//!
+//! The grace period is measured in log time. After the system clock jumps forward, log time runs six times as fast
+//! until it has caught up, and the leader extends the grace period by the same factor.
+//!
+//! A volume missing from the volume map counts as empty only if these masters assigned its id or it was abandoned;
+//! otherwise it may just await adoption.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,8 @@
 //! Deduplicates the copies that several tenants have uploaded of one content. It compares their bytes on
 //! every replica and keeps one copy. It examines only the copies in the merge queue, at a throttled rate.
+//!
+//! The job works at most a fifth of the time, unless a pass would exceed an hour. It scans the copies from before the
+//! queue existed once.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,12 @@
 // The selected entries of a folder or a search, which may be on several pages, and the bar with their actions.
+//
+// An action on a selection sends one ordinary request for each entry, so it is not atomic. The API has an archive only
+// for a whole folder, and 1,000 names do not fit in a presigned URL. An archive built by the page would need a `blob:`
+// URL and memory for all of it. So the console starts one streamed download for each entry, 300 ms apart, because
+// browsers drop downloads that start in quick succession.
+//
+// An entry that is missing after a reload of the list leaves the selection only if the loaded page or search covers its
+// position. Otherwise new entries may have pushed it to a later page.
 
 import { Button } from '../../components/basics.js';
 import { openDialog } from '../../components/dialog.js';

@@ -4,6 +4,15 @@
 //! The gateway verifies such a token itself, with keys fetched from the issuer. This yields an [`Identity`]
 //! and an expiry. The filer looks the identity up like an API key, so it still decides who the caller is and
 //! what the caller may do.
+//!
+//! The gateway hashes a verified token's issuer and subject, with a NUL byte that no secret contains.
+//!
+//! The issuer's keys are fetched over HTTPS or loopback, without redirects, every ten minutes and at most once a second
+//! for an unknown key id. Up to 64 requests wait five seconds for a fetch; others get 503. Cached keys last one day, so
+//! an attacker cannot keep a stolen key valid by blocking the issuer.
+//!
+//! An issuer's symmetric and unsigned tokens are refused, and the `typ` check excludes logout tokens. Verification uses
+//! `ring`, because `jsonwebtoken` would add aws-lc, or RustCrypto with its RSA advisory (RUSTSEC-2023-0071).
 
 mod config;
 mod fetch;

@@ -3,6 +3,13 @@
 //! The gateway calls the issuer for its clients, because Google demands a client secret even with PKCE, and the
 //! console may contact no other origin. It stores nothing. The client holds an encrypted *ticket* with the
 //! PKCE verifier or the refresh token, so any gateway can continue, and no other secret can reach the issuer.
+//!
+//! The bearer token is normally the ID token. If the first rule that could match needs claims from the issuer's
+//! UserInfo endpoint, or a renewal returns no ID token, the gateway signs the claims itself, with a key derived from
+//! the cluster key. Asking UserInfo for each request would make every read depend on the issuer.
+//!
+//! The `UserInfo` endpoint is called only if the first rule that could match needs a claim that the ID token lacks, or
+//! if a renewal returns no ID token.
 
 mod provider;
 mod rotations;

@@ -1,6 +1,12 @@
 //! Finds the address and scheme of a request's client, which may be behind proxies (docs/operations/proxy.md).
 //!
 //! `Forwarded` and `X-Real-IP` are never a source, because proxies that do not set them pass on the client's.
+//!
+//! The client's address and scheme are resolved once for each request, because a proxy shares its connections between
+//! clients. `X-Forwarded-For` is read from the right, since only the entries that trusted proxies appended are
+//! reliable. Any client can make its address unknown with a header, so an unknown address never gains: policies take
+//! the worst case, and limits count the connection's address. A gateway that trusts none reports forwarded requests to
+//! the leading filer, which keeps the time in memory. The status searches the policies only after such a report.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 

@@ -2,6 +2,9 @@
 //!
 //! Any client can send the header. That is harmless, because it changes only the URLs in the response to the
 //! same request, and a valid prefix cannot make them point to another host.
+//!
+//! A proxy's path prefix comes from `X-Forwarded-Prefix`, so that one gateway can be reached both directly and through
+//! proxies. A relative `Location` would break clients that append it to the server's address.
 
 use hay_common::error::{ErrorCode, Failure};
 use http::{HeaderMap, HeaderName};

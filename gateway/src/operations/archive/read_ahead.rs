@@ -2,6 +2,16 @@
 //!
 //! Any archive has a little memory of its own for this. Beyond that, only a fast client gets spare download memory,
 //! and nothing waits for it. No batch starts behind a streamed file, which may take long to send.
+//!
+//! Files of one chunk and up to 1 MiB are read ahead, in up to four batches of 64 entries and 1 MiB. A batch takes one
+//! call to the filer, which checks and audits each file, and one to each replica of each volume. Batches bypass the
+//! read cache.
+//!
+//! A failed call is repeated once, with the volume's current location. From the first file that still cannot be read,
+//! the batch's files are read singly, with retries and damage reports.
+//!
+//! A revocation misses at most the 256 entries that were read ahead, and an interrupted archive may have audit records
+//! for as many files that it never sent.
 
 use std::collections::VecDeque;
 use std::pin::Pin;

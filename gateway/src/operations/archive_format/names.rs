@@ -3,6 +3,9 @@
 //! A stored path has no `..` segment and no leading slash, but Windows and lax readers give other names the
 //! same effect. Those segments are percent-encoded. All others stay as they are, even if Windows cannot
 //! create them.
+//!
+//! Names are encoded for every client, because the gateway cannot know where they will be extracted, and omitting them
+//! would spoil a backup.
 
 use std::borrow::Cow;
 

@@ -1,5 +1,15 @@
 //! Appends to a file without visiting the chunks that stay. The gateway stores only the new end, and one command joins
 //! it to them.
+//!
+//! The gateway looks up only the file's last 16 chunks. One command then stages a small new chunk, writes the kept
+//! chunks into a new manifest, computes the root hash and replaces the file. A shared leaf stays one row, so the
+//! command usually copies fewer than 1,024 chunks.
+//!
+//! The gateway builds the whole file instead, as for an overwrite, if:
+//!
+//! - the append merges every chunk, or the file ends in more small chunks than appends leave;
+//! - over 4,096 chunks are not yet in shared leaves;
+//! - encryption is required, and a chunk lacks it or the file has over 4,096 to check.
 
 use std::sync::Arc;
 

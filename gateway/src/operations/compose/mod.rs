@@ -3,6 +3,12 @@
 //! Each builds a new manifest from ranges of existing files and new bytes. Whole chunks in the same tree gain
 //! a reference, and no data moves. Partial chunks are read and stored again. Between trees all data is
 //! copied, because one tenant's reference to a content does not entitle another to it.
+//!
+//! A chunk under 1 MiB is merged with the data that follows, so edits do not fragment a file. For an encrypted
+//! destination each chunk is checked, because manifests do not record encryption.
+//!
+//! A body over 64 KiB is first stored as a temporary upload without a path, so a slow append neither blocks others nor
+//! has to be resent.
 
 mod append;
 mod base;

@@ -3,6 +3,9 @@
 //! An upload has the same chunks as any file, so its last chunk is usually partial. Each request's data
 //! for that chunk is stored separately, as a *fragment*. When the chunk fills, one full chunk replaces all
 //! its fragments. Small requests therefore do not each rewrite the partial chunk.
+//!
+//! A request with a checksum, or a numbered chunk of over 8 MiB, must apply entirely or not at all. It fills a
+//! temporary manifest that one command merges into the upload, which limits the request to 504 MiB.
 
 use std::sync::Arc;
 

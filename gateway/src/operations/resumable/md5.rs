@@ -3,6 +3,9 @@
 //! The result is used only if the chunks that were hashed have the content hash of the file. A replaced piece or a
 //! lost state therefore costs a reread, and cannot give a wrong MD5. A gateway hashes only what it has stored
 //! itself, or each of several gateways would read the whole upload.
+//!
+//! A gateway hashes each chunk after replying, once it has stored all earlier chunks itself. A chunk that comes early,
+//! compressed or encrypted is read back at its turn, so none waits in memory.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -1,4 +1,14 @@
 //! The routes that create and serve presigned URLs and narrow tokens (docs/design/sharing.md).
+//!
+//! The signature is in the query, because paths are logged.
+//!
+//! Audit records precede the transfer, and use the same streams and actions as other records. Uses can evict the
+//! creation's record, so each repeats its details. A gateway remembers 65,536 recently recorded URLs, because a video
+//! player sends many requests.
+//!
+//! An upload reveals nothing about stored files. Preconditions are refused, errors omit quota figures, and duplicates
+//! are written, since skipping them would be measurably faster. Haystore's own headers are refused unless they are on
+//! an allowlist, so a future one cannot widen a URL's access.
 
 mod create;
 mod create_token;

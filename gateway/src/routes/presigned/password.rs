@@ -1,4 +1,9 @@
 //! Admits the visitors of a public link that may have a password (docs/design/sharing.md).
+//!
+//! The proof of a password is a signed cookie for one link. Any gateway can verify it, and browsers send it for images,
+//! players and downloads. A proof in the URL would be copied with it. Each request still checks the link's row.
+//!
+//! The idempotency record omits the password. For a repeated request, the gateway compares the link's stored hash.
 
 use hay_cluster_client::filer::requests::CheckPublicLink;
 use hay_cluster_client::filer::{LinkTerms, SecretHash};

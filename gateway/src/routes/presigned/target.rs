@@ -1,4 +1,8 @@
 //! Selects what a download link serves: its own path, or an entry that its directory's archive would contain.
+//!
+//! `&entry=`, which selects one file below a folder's link, gives no more than the folder's archive. The gateway checks
+//! that the creator may list the link's directory recursively, and looks the entry up without following links or
+//! mounts.
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::model::EntryInfo;

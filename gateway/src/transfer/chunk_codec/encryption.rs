@@ -1,4 +1,11 @@
 //! Encrypts chunks before they are stored, and decrypts them when they are read.
+//!
+//! The salt of an encrypted chunk is also the needle's key in its volume. An unencrypted needle's key derives from the
+//! content hash, which would let a disk's thief confirm a guessed file.
+//!
+//! Before deduplicating against an encrypted copy, the gateway checks that it can unwrap the secret. Otherwise an
+//! upload could replace a good file with an unreadable one. A missing key gives `key_unavailable`, which clients do not
+//! retry, because it needs an operator.
 
 use std::sync::Arc;
 

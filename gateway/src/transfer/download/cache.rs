@@ -1,5 +1,14 @@
 //! A cache of the needles that clients read repeatedly (docs/design/gateway-and-rpc.md). It holds the stored bytes,
 //! still compressed and encrypted, and is consulted only after the filer has authorised the read.
+//!
+//! - An entry belongs to one copy and one access key. Otherwise a tenant could upload a guessed file, wait until the
+//!   copies are merged, and learn from a fast read that another tenant uses it.
+//! - A needle enters on its second read of at least half its size, unless more bytes than the cache holds were missed
+//!   in between. A scan therefore evicts nothing.
+//! - An entry is served for 10 seconds, and freed within five more. When the needle enters again, the gateway reports
+//!   up to 64 of the earlier hits to the volume server, so the content stays hot for tiering.
+//! - Reads by tenants of weight 0, the gateway's own reads, retries, and needles larger than half the cache bypass the
+//!   cache.
 
 use std::num::NonZeroUsize;
 use std::ops::Range;

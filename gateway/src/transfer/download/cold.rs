@@ -2,6 +2,9 @@
 //!
 //! A cold server sends only a few requests to its bucket at once, and queues the rest in order of arrival. It
 //! knows no tenants, so the queue must form in the gateway.
+//!
+//! Each read from the cold tier is a request to the bucket. Slow clients therefore read whole MiB there while half of
+//! the read-ahead memory is free.
 
 use std::collections::HashMap;
 

@@ -3,6 +3,8 @@
 //! Deleting or replacing a file removes its manifest immediately, but its contents remain for the garbage
 //! collection grace period. The prefetched pages let a download in progress finish. While the manifest
 //! exists, each page is still requested again when it is needed, so that the filer rechecks access.
+//!
+//! Keeping the manifest for a grace period too would double the time until the space returns.
 
 use std::collections::VecDeque;
 use std::time::Duration;

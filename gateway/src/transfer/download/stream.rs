@@ -11,6 +11,13 @@
 //! Each part (the data of one RPC message) is charged to the shared budget until the connection has written
 //! it. A volume server accounts for a needle's memory only while the read stream is open, so the stream stays
 //! open until its last part is written.
+//!
+//! The gateway measures how fast each client takes its response. `TCP_NOTSENT_LOWAT` keeps the kernel from hiding that
+//! behind several MiB of buffer.
+//!
+//! Long reads from one volume server share flow-control windows of 4 MiB per stream and 32 MiB in total, which eight
+//! stalled downloads could fill. The gateway therefore closes a stream when its consumer stalls, and before it waits
+//! for memory.
 
 use std::pin::pin;
 use std::sync::Arc;

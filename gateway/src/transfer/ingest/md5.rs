@@ -1,4 +1,13 @@
 //! Computes the MD5 of a file that is written through the native API. S3 reports it as the ETag.
+//!
+//! S3 clients take an ETag without a suffix such as `-1` for the MD5 of the data, and verify it. MD5 costs about 1.5
+//! CPU seconds per GiB and cannot be split between threads, so native writes compute it only on gateways that serve S3.
+//! `python3 -m bench.md5_cost HAY_BINARY` measures how much that slows a write.
+//!
+//! The MD5 is committed with the file, so an ETag never changes. A file without one gets half its content hash with the
+//! suffix `-1`. Resumable uploads and files built from other files may need a reread for the MD5, so they get one only
+//! up to a size limit. An uploader can state the MD5 instead. The gateway trusts it, because the writer could as well
+//! store other bytes.
 
 use bytes::Bytes;
 use hay_common::error::{ErrorCode, Failure};

@@ -1,4 +1,14 @@
 //! Gives a copy the labels of its source, and finds out what it lacks.
+//!
+//! A file's labels are written in the commit that publishes it, so a copy is never served without its
+//! `Content-Encoding`. Within a store, the filer takes them from the source. Between stores, the client reads them
+//! beside the data, and states them in its write.
+//!
+//! - The client checks the result. If the source has labels or encryption, it reads the copy's, and reports each
+//!   difference. It repeats a refused write without the tags.
+//! - Listings have no labels. A comparison reads those of the files with equal data, 128 to a request, and writes a
+//!   file again if they differ. A large file is then its own base.
+//! - ACLs name accounts of the source's store, and a copied lock could not be undone, so neither is copied.
 
 use hay_api::{Labels, WriteCheckRequest};
 use hay_common::error::ErrorCode;

@@ -1,4 +1,7 @@
 //! Reads consecutive bytes of a stored file, compressed while that gains time.
+//!
+//! A download from a loopback address without `--bandwidth` starts with plain reads of 2 MiB. It tries compression only
+//! after one of its concurrent reads has taken over 250 ms at less than 8 MiB/s, as it does through a tunnel.
 
 use std::ops::Range;
 use std::sync::Arc;

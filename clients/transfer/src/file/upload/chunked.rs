@@ -3,6 +3,8 @@
 //! The server reports the hashes of the chunks it received. The same command can therefore resume an upload
 //! from any machine, and resends chunks that have changed since. The server publishes the file only if its
 //! hash matches the one computed here.
+//!
+//! A client cannot predict the ETag of an upload that the gateway rechunks, so it verifies that of the chunks as sent.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -1,4 +1,11 @@
 //! Uploads only the chunks and blocks of a large file that its base does not have (docs/design/transfers.md).
+//!
+//! The changed ranges travel as one resumable upload. The upload declares a SHA-256 of zeros, so it cannot be completed
+//! as a file. One request then publishes the file, and the client aborts the upload.
+//!
+//! An upload compares the blocks of all changed ranges before it sends any, and remembers up to 2^20 matching ranges. A
+//! chunk with matches travels as a recipe, and whole if the gateway refuses that. If no chunk of the base is kept, the
+//! recipes go to an ordinary upload, which is completed as usual and follows the directory's policy.
 
 use std::ops::Range;
 use std::path::Path;

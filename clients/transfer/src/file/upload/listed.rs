@@ -1,4 +1,6 @@
 //! Looks up the files of a directory walk in one recursive listing, holding one page at a time.
+//!
+//! Each page starts just before the next local path, so a few files do not cause the listing of a large directory.
 
 use std::collections::VecDeque;
 

@@ -2,6 +2,20 @@
 //!
 //! A *job* is the copy of a large file. It runs in the background, and can outlive the round that planned it.
 //! Later rounds must neither write the path of a started job, nor delete a file that a job still needs.
+//!
+//! A following mirror passes each copy over 256 KiB to a queue, and ends the round without it. The queue has two lanes,
+//! for files up to 8 MiB and for larger ones. Each lane has its own slots and buffers, and so do the rounds. Concurrent
+//! requests share `--bandwidth` evenly.
+//!
+//! A path has one operation at a time:
+//!
+//! - After any change at or above a waiting job's path, the job returns to the round, and keeps the time of its change.
+//! - If the file is rewritten, the copy continues, through a handle if necessary, and the path is compared afterwards.
+//!   Restarting would starve a file that changes often.
+//! - Before a deletion or rename, the copy is cancelled. A request that publishes the file is awaited, because it could
+//!   otherwise arrive after the deletion.
+//! - Another file that is renamed onto the path counts as a rewrite, unless the target has that file and can repeat the
+//!   rename.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,19 @@
 //! One round of a following mirror: lists the hinted paths, has the deletions approved, and applies the plan.
+//!
+//! These rules protect the target from wrong deletions:
+//!
+//! - Lost access looks like an empty source, and a restored source lacks the newer files. So a following mirror checks
+//!   the cursor and the source directory after listing, and stops if either is refused.
+//! - The default guard compares the target's number of files before and after a full comparison, so renames and
+//!   replaced files pass. Later rounds skip it: they follow deletions that the source has recorded, and a directory
+//!   that drains must not stop the mirror.
+//! - A listing is not a snapshot. A deletion waits for the next round if its path has changed meanwhile.
+//! - A file is kept while another with its content cannot be copied, since that may be its new name. Its deletion also
+//!   waits for a job that has its content, or uses it as a base.
+//! - With `--follow`, `--max-delete` counts the last hour, because a mass deletion can arrive in many small rounds.
+//! - When the limit stops the mirror, the state file records one refused path. If its deletion is no longer pending at
+//!   the next start, an operator has acted, and the count restarts. An automatic restart does not reset it, and refers
+//!   a percentage to the same number of files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,6 +1,8 @@
 //! Keeps the names of deleted users and revoked keys for the audit log, whose records hold only ids.
 //!
 //! A principal acts only before its removal, so its name can expire like a record of that time.
+//!
+//! A tenant keeps its newest 100,000 such names.
 
 use hay_common::ids::{PrincipalId, TenantId};
 

@@ -2,6 +2,9 @@
 //!
 //! A signed request names a bucket in its own tenant's tree. An unsigned request has no tenant, and reaches
 //! only the buckets that have claimed their name for the whole cluster.
+//!
+//! A bucket with CORS rules claims a free name, but yields it to a public bucket, so CORS rules never make another
+//! tenant's request fail.
 
 use std::borrow::Cow;
 use std::sync::Arc;

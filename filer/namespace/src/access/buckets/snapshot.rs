@@ -1,4 +1,10 @@
 //! Access to a snapshot through S3, when its directories have been renamed or replaced.
+//!
+//! A snapshot appears as the bucket `BUCKET_NAME`. No bucket name has an underscore, so this changes the meaning of no
+//! existing name. Deleting a bucket must not lift its policy's denials, so it restricts the bucket's saved files.
+//!
+//! A bucket's policy and ACL do not record when they were set, and an owner could use them to admit itself. They
+//! therefore do not open snapshot buckets.
 
 use hay_metadata::s3::{ConditionKey, S3Action};
 use hay_metadata::undo::{Address, Source};

@@ -2,6 +2,21 @@
 //!
 //! A grant opens a saved set only if it gave the caller access to the files when they were saved, or if an owner has
 //! included earlier sets. Checks on the files of the tree do not come here.
+//!
+//! Each grant and membership records the time and the tree's last set id when it was made. A grant opens a set that is
+//! later by both. Through groups, the latest start on the chain of memberships counts, and the earliest chain. Set ids
+//! are exact whatever the clocks show, but belong to one tree, so a membership in another tenant, or a user's grant on
+//! a mount, counts only by its time, and a set of the same millisecond is earlier. The granted directory must also be
+//! among those that the set recorded, or moving a directory under an old grant would open its past.
+//!
+//! Including earlier sets gives the grant the granter's own start, so it needs no scan of the sets and cannot widen the
+//! granter's access. It also covers the group members and the moved directories of that time. A move's time is stored
+//! in the moved directory, so if that is deleted, only grants on its original ancestors open its earlier sets. A tuple
+//! from before state-machine version 29 has no start, and opens all sets.
+//!
+//! Granting again keeps a grant's start, but a grant after an expiry or a revocation starts anew. Groups that come with
+//! a sign-in token count from the group's grant, and a tenant's new keys and managers from the tenant's grant.
+//! Including earlier sets for a group covers only its present members.
 
 use hay_common::ids::{EntryId, TenantId};
 use hay_metadata::undo::{Address, Source};

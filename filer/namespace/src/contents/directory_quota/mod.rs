@@ -1,4 +1,15 @@
 //! The quotas of directories (docs/design/quotas-and-usage.md). Quotas do not nest, so at most one covers a path.
+//!
+//! A quota's row has an exact counter of the logical bytes of its files, noncurrent versions, multipart uploads and
+//! resumable uploads. The trash and snapshots count only for the tenant. So do the chunks of a request that is still in
+//! progress, and the parts of a tus concatenation, whose rows have no path.
+//!
+//! - A tenant without such quotas reads no further row. Its own row has the depth of its deepest quota, and a write
+//!   looks up that many of its parents.
+//! - Until the scan of the existing data ends, a write is refused only if the counted part exceeds the limit.
+//! - A rename that needs several commands cannot cross a quota's boundary, because it is atomic and its size is
+//!   unknown.
+//! - A directory that has or contains a quota cannot be renamed, because its open uploads name the old path.
 
 pub(crate) mod counter;
 

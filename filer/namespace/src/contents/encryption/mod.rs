@@ -8,6 +8,10 @@
 //!
 //! A *secret* (*domain key* in the schema) is the key from which content keys are derived; it is stored
 //! *wrapped*, that is, encrypted with a master key.
+//!
+//! A tree's policies share one row, because a flag per directory would make every PUT read all ancestors. When a tenant
+//! uploads a content again under a stricter policy, all its files with that content switch to the new copy. Background
+//! deduplication merges only copies with the same secret.
 
 use hay_common::encryption::{Encryption, KeyMaterial, RequiredEncryption, WrappedKey};
 use hay_common::error::ErrorCode;

@@ -1,5 +1,9 @@
 //! Decides what a directory's rename does to a tree's policies. Editors rename, so it must never end what an
 //! administrator requires of a path.
+//!
+//! Editors delete and rename directories, so a policy that encrypts belongs to its path as well as to its directory. A
+//! rename copies it. Evicting old policies at the limit would let an editor end any of them, so the rename is refused
+//! instead.
 
 use hay_common::encryption::Encryption;
 use hay_common::error::ErrorCode;

@@ -2,6 +2,9 @@
 //!
 //! The copy is collected like any other, so backups and other tenants keep it as long as they need it. Its deletion
 //! leaves a *residue*, which a gateway then has compacted.
+//!
+//! Any plaintext that a tenant deletes while it has a queue is followed too, since the job can no longer reach it. A
+//! copy that was small enough to have been staged also leaves a residue in the metadata.
 
 use hay_common::encryption::Encryption;
 use hay_common::ids::{ContentHash, TenantId, VolumeId};

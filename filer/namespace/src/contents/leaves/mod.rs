@@ -5,6 +5,12 @@
 //! keeps one row that points to it. All of the tenant's files with the same leaf of 1,024 chunks share it.
 //! Reads return the same chunks, and each chunk stays referenced as long as a file contains it.
 //! The *tail* is the chunks after the last leaf.
+//!
+//! Access is checked on the file; leaves cannot be read directly. The command that completes a resumable upload of up
+//! to 4,096 chunks shares its leaves itself, so that an append does not have to repack them.
+//!
+//! A leaf's id derives from its hash, so it needs no index, and its UUID version keeps it apart from other manifests.
+//! Storing leaves in volumes would add a disk read, and split reference counts between systems that fail independently.
 
 mod dedup;
 mod head;

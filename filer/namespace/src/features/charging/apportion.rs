@@ -2,6 +2,12 @@
 //!
 //! Contents are matched by hash in each tenant's references. Copies cannot be used for this, because each
 //! tenant has its own until the merge job has run. All tenants are scanned over the same range of hashes.
+//!
+//! The leader saves its position every ten seconds for a new leader, which starts over if only some tenants have their
+//! result.
+//!
+//! To find the first owner, tenants are ranked by when they last acquired a content, on the receiving filer's clock,
+//! and then by id. Content from before metering counts as earliest.
 
 use std::collections::BTreeMap;
 

@@ -9,6 +9,12 @@
 //!
 //! A row's direction is its *side*: `Side::From` rows list what a tenant imported from
 //! others, and `Side::To` rows list what it exported to others.
+//!
+//! Shares that were never imported are left out, because they would reveal who offers a content.
+//!
+//! A row names one owner and up to 16 shares. It is hidden once all are revoked, even if another owner supplied the
+//! content too. With more shares, or for a row from before state-machine version 6, the listing searches the importer's
+//! tree for revoked files. Beyond 100,000 entries and chunks, the content stays listed.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,6 @@
 //! Adds the requests and bytes that gateways report to each tenant's day.
+//!
+//! Traffic has a daily row of its own, so that reports do not conflict with the tenant's writes in a database.
 
 use hay_common::ids::TenantId;
 use hay_metadata::usage::TrafficReport;

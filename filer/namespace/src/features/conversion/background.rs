@@ -1,4 +1,8 @@
 //! The queues from which gateways encrypt files that have arrived under a policy, and erase the old bytes.
+//!
+//! A move, a restore or an import adds a row to a queue. A file is queued by its content, so that it is found wherever
+//! it goes next. A directory is queued by its path, and again if part of it is renamed before the scan ends. The filer
+//! gives the work to one gateway at a time. A gateway starts these jobs only once it knows of a secret.
 
 use hay_common::ids::TenantId;
 use hay_metadata::conversion::{

@@ -2,6 +2,9 @@
 //!
 //! The change feed is the queue. A pair of tree and target with waiting changes has a
 //! [cursor](crate::tree::event_cursors) in the tree's feed, which the filer's deliverer advances.
+//!
+//! Only an administrator chooses the URL of a target. A restored store calls no target until an administrator resumes
+//! it.
 
 mod for_all;
 pub mod pending;

@@ -1,4 +1,8 @@
 //! Binds a public link to its directory or file, so that it does not pass to another one that takes the path.
+//!
+//! A public link is bound to a directory's id. S3 keeps that directory until the link expires. A gateway checks the
+//! link again after a lookup, so that a directory cannot take the path in between. A directory's presigned URL has the
+//! id in its signature.
 
 use hay_common::audit::Action;
 use hay_common::error::ErrorCode;

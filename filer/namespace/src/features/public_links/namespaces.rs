@@ -1,4 +1,7 @@
 //! The public links to shared namespaces: their owners manage them, and they end with their creator's membership.
+//!
+//! Removing a member of a shared namespace deletes up to 500 of its links. A link that is older than its creator's
+//! membership is refused in any case.
 
 use hay_common::ids::TenantId;
 

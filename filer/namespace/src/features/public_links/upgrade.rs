@@ -4,6 +4,10 @@
 //! row, which from that version on means that it is suspended. The limits on the work therefore never widen access.
 //!
 //! [`FILES_SINCE`]: crate::schema::public_links::FILES_SINCE
+//!
+//! An older link is bound if its path has the entry that the audit log recorded at its creation. Without that record,
+//! the entry and the renames of its directories must be older than the link. That misses an older file that was moved
+//! to the path, and renames that have left the change feed.
 
 use std::collections::{BTreeMap, BTreeSet};
 

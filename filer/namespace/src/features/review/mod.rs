@@ -1,4 +1,7 @@
-//! The queries and changes of the access review (docs/design/access-review.md).
+//! The queries and changes of the access review.
+//!
+//! The review reads only rows that exist anyway, so it adds no work to writes. The caller must manage the tree, because
+//! the answer names grants above the path and the members of groups.
 
 mod outsiders;
 mod reachable;

@@ -2,6 +2,12 @@
 //!
 //! The users and keys of the tenants that the caller may know are checked one by one, as their requests would be.
 //! Other tenants appear only as their grants name them.
+//!
+//! A second evaluation, from grants to members, could disagree with the code that checks requests.
+//!
+//! A policy can test what only a request knows, such as its address. It is therefore evaluated twice. In the best case,
+//! every such Allow applies and no such Deny does; the worst case is the reverse. If the results differ, the access is
+//! conditional.
 
 use std::collections::BTreeSet;
 

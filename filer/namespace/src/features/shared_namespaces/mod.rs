@@ -4,6 +4,13 @@
 //! access that permission tuples grant them, starting with one tuple per tenant on the root. Each member has
 //! a *mount*, a link to the namespace, in its own tree, so a tenant becomes a member only by joining or by an
 //! administrator's action.
+//!
+//! The gateway resolves a mount with one extra call, so filer commands know nothing of mounts.
+//!
+//! Leaving removes all of a member's tuples in one commit, so it can have at most 500. Users get their grants on the
+//! mount, because grants inside the namespace would reveal them to other tenants.
+//!
+//! Links and shares are excluded from a namespace, because no tenant can consent for all members.
 
 use std::collections::BTreeSet;
 

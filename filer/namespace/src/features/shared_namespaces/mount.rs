@@ -3,6 +3,9 @@
 //! A tenant that leaves loses its mount. A tenant that is removed by an owner keeps it, because its users'
 //! writes to that path would otherwise silently land in its own tree. The mount is then *inactive*: reads,
 //! writes and deletes treat it as a dead link.
+//!
+//! Renaming or importing a directory as `/shared` stays allowed. An active mount cannot be deleted, so `rm -r` cannot
+//! end a membership.
 
 use hay_common::audit::{Action as AuditAction, Event};
 use hay_common::error::{ErrorCode, Failure};

@@ -3,6 +3,9 @@
 //! The first commit imports up to [`IMPORT_BATCH_MAX`] files, directories and chunks, so a small import is
 //! atomic. For a larger one, the gateway sends further commands in turn, which continue from a progress row.
 //! Each file is imported if the share still [offers](super::offer) it when the import reaches it.
+//!
+//! The client waits anyway, so there is no background job. The filer remembers the progress of 16 imports per tenant.
+//! On PostgreSQL, these commands span tenants and block other writes, so they prefetch their rows.
 
 use hay_common::audit::{Action as AuditAction, Event};
 use hay_common::encryption::Encryption;

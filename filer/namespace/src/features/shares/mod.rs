@@ -5,6 +5,12 @@
 //! later changes do not affect the importer. The owner can still revoke the share: imported entries record
 //! their share, and each read checks whether it is revoked. Revocation writes one row and takes effect with
 //! its commit.
+//!
+//! Ordinary users and other tenants' grantees can neither share nor import, because that gives away the tenant's files
+//! or spends its quota.
+//!
+//! Revoking writes one 18-byte row, which every read checks. The row stays forever, because removing it would need a
+//! count that every importer's delete updates.
 
 use hay_common::audit::{Action as AuditAction, Event};
 use hay_common::error::ErrorCode;

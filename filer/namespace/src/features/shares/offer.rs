@@ -1,6 +1,12 @@
 //! What a share offers: the entries that were at their paths when it was created, and have not been written since.
 //!
 //! Only the stamps below a shared directory count, so renaming it or a parent, and renaming it back, changes nothing.
+//!
+//! A snapshot for each share would keep deleted files and charge the owner for them, so a share records only a number
+//! in the change feed.
+//!
+//! A share from before version 29 has no number. It offers the entries that have no stamp and were modified before its
+//! creation. Moves from before that version left no stamp, so it cannot detect them.
 
 use hay_common::ids::TenantId;
 

@@ -1,4 +1,12 @@
 //! Whether a key is disabled, and when it was last used. Both are in the key's row, and are removed with it.
+//!
+//! A disabled key has a flag in each of its token rows, apart from the flag of a disabled user, so checking it needs no
+//! further read.
+//!
+//! The time of a key's last use is in the key's row, which requests do not read. A gateway gets it with the name of an
+//! authenticated caller, about once a minute. If it is missing or an hour old, the gateway queues a use, and sends its
+//! queue every 2 s until a filer has stored it. A key thus costs about one write an hour, however many gateways serve
+//! it.
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::TenantId;

@@ -2,6 +2,12 @@
 //!
 //! Deleting a tenant takes one commit, which removes its tokens and frees its name. Its tree is removed
 //! afterwards in bounded batches, each of which continues from whatever remains.
+//!
+//! Each token's row repeats the user's role and state, and the tenant's suspension, which saves a lookup. The limits on
+//! keys and identities bound the commit that rewrites these rows.
+//!
+//! Deleting a user removes up to 500 grants; the rest stay stored without effect. Suspension blocks a tenant's shares,
+//! which an attacker may have created, but not completed imports, for which the importers pay.
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::{EntryId, TenantId};

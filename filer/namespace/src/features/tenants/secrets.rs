@@ -3,6 +3,9 @@
 //! A key has one current secret, and its previous secrets stay valid for a while after a rotation. Each
 //! secret is a bearer token, identified by its hash. It is also stored encrypted, because verifying a request
 //! signature needs the secret itself. The key that decrypts it is not in the metadata.
+//!
+//! Plaintext secrets never enter the metadata log, so if the reply with a new secret is lost, the filer cannot repeat
+//! it. The client must revoke the new key or repeat the rotation, which never extends an older secret's life.
 
 use hay_common::audit::{Action, Event};
 use hay_common::error::ErrorCode;

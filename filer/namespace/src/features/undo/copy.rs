@@ -1,6 +1,9 @@
 //! Copies many files within one tree in one command. Each passes the checks of a single copy, and gets its audit
 //! records. If one fails the checks, is in an audited directory of the caller's own tree or needs its data, the whole
 //! command is refused, and the client copies the files one by one.
+//!
+//! A file of several chunks is not copied into an encrypted directory, because a manifest does not show that its chunks
+//! are encrypted.
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::{EntryId, TenantId};

@@ -1,4 +1,11 @@
 //! Puts entries from the trash, a snapshot or the history back into the tree.
+//!
+//! A restore writes 500 entries per command through the code of a put, so the change feed, versioning, a bucket's
+//! default Object Lock retention and the quota apply. A trash item does not expire within an hour of an unfinished
+//! restore's last step.
+//!
+//! A lost file never replaces another. While the store has any loss, neither does a file of over 16,384 chunks, which
+//! is too large to check. Skipped entries stay in the trash. Restored ones leave it, and so need no more quota.
 
 use std::collections::BTreeSet;
 

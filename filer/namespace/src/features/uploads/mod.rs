@@ -8,6 +8,12 @@
 //!
 //! A *piece* is a numbered, fixed-size unit that the client sends. The HTTP API, and therefore error
 //! messages, call it a chunk. It is stored as one or more storage chunks.
+//!
+//! - Only the last numbered chunk may be short, or tiny chunks could consume metadata without using quota. The
+//!   exception is an upload for a copy between stores, in which each chunk's row counts against the quota.
+//! - Concatenated tus parts and chunks whose size is no multiple of 8 MiB keep their boundaries, because splitting them
+//!   again would store the bytes twice.
+//! - Grantees consume the owner's quota, so each of their chunks is authorised, and managers can abort their uploads.
 
 use std::time::Duration;
 

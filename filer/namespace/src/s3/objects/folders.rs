@@ -2,6 +2,9 @@
 //!
 //! A directory that the native API created has no marker. Like an implicit one, it is an object only while it
 //! is empty.
+//!
+//! The S3 delete that empties a directory removes it in the same commit, because a later cleanup would leave empty
+//! prefixes.
 
 use std::ops::Range;
 

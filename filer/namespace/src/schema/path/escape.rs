@@ -6,6 +6,8 @@
 //!
 //! Such a name is a *stem* of dots and hyphens followed by [`ODD`]. In a key that itself has such a high
 //! character after a stem, [`LITERAL`] is inserted before it. Other names of that form belong to no key.
+//!
+//! Long and deep keys are stored as they are, because no shorter name could keep their order among existing files.
 
 use std::borrow::Cow;
 use std::ops::Range;

@@ -1,4 +1,9 @@
 //! The history of a path: the change feed read backwards, following renames.
+//!
+//! `hay history` reads the tree's change feed backwards, 10,000 changes for each call to the filer. An index by path
+//! would be faster to read, but would add a row to every write. At a rename, the history also begins to follow the old
+//! path, up to 4 KiB of such paths. The cursor holds them, and is encrypted because its position would reveal the
+//! number of hidden changes.
 
 use hay_common::ids::TenantId;
 use hay_metadata::feed::{

@@ -3,6 +3,9 @@
 //! A cursor moves through the directory. When a command first changes a row ahead of the cursor, the row's old value
 //! is saved, or a *gap*, which records that it had none. This works on stored rows, below the pending-rename overlay,
 //! so no command needs to know about snapshots and renames need not wait.
+//!
+//! Links, and the entries through which shared namespaces appear in the tree, are left out, because their targets keep
+//! changing.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,27 @@
 //! Copies entries to the trash. The caller then removes them as it would without one.
+//!
+//! The period for which the trash keeps files is in the tenant's row, which every write reads anyway, so a disabled
+//! trash costs nothing. An item's expiry is fixed at the delete, so a mistaken change of the period destroys nothing.
+//! Emptying the trash needs a manager, so that a user who can delete files cannot make that final.
+//!
+//! A recursive delete takes several commands, which find their common item by the directory's id. Renaming into a
+//! hidden directory would be simpler, but would miss overwrites and keep grants in force.
+//!
+//! A trash item stores its own actor, the principal that deleted it, because it can outlast the feed's records.
+//!
+//! A mount's `rm -r` reaches the filer as single deletes, so the filer cannot refuse it. It keeps what another tenant
+//! deletes with the option `edit` for a day, in sets that are exempt from the quota. A shared namespace keeps every
+//! client's deletes in this way, because a file does not record which member wrote it.
+//!
+//! The contents of exempt sets are still among the tenant's distinct bytes, and finding those that nothing else uses
+//! would need a second reference count. A quota on distinct bytes therefore subtracts the exempt bytes, up to the size
+//! of the quota, and meanwhile counts no more than the logical bytes. For that day, the quota can admit too much.
+//!
+//! Exempt sets stay readable, so together they may hold at most four times the quota. Refusing further deletes instead
+//! would stop a job that only replaces its checkpoints.
+//!
+//! The trash omits mounted namespaces, S3's folder markers, what a bucket keeps as a version, and the placeholders and
+//! appends of mounts, mirrors and deltas. It records the grants that end with a delete, up to 4,000 for each batch.
 
 use std::time::Duration;
 

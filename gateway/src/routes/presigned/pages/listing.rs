@@ -1,4 +1,9 @@
 //! Selects and orders the entries on a page of a download link's folder, by the console's rules.
+//!
+//! A page's cursor is a name that it shows. For each page, the gateway lists up to 5,000 entries and sorts them. In a
+//! larger folder, it then reads up to about 10,000 entries in byte order to fill the page. If it must omit all of them,
+//! the page offers only the archive. A photo's page reads the same listing to find its neighbours, unless the link is
+//! to that photo alone.
 
 use hay_common::error::Failure;
 use hay_common::model::{EntryInfo, EntryKind};

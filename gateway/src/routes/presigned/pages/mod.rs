@@ -1,4 +1,14 @@
 //! The pages that a browser gets for a link (docs/design/sharing.md).
+//!
+//! - Only a navigation gets a page: a `GET` without `Range` that accepts `text/html`, and whose `Sec-Fetch` headers
+//!   describe a top-level document. Over plain HTTP, browsers omit those headers, so `Upgrade-Insecure-Requests`
+//!   decides. A frame then looks like a tab, and pages refuse to be framed; embed an `inline` link instead.
+//! - A page is one response. Its content security policy allows the embedded style and script by their hashes. Its
+//!   addresses change only the query, so the signed path and a proxy's prefix stay.
+//! - The photo grid has its own script. The console's modules need a session, and routes that a proxy may not forward.
+//!
+//! A folder of up to 5,000 entries lists its subfolders first and sorts names naturally. A larger one is in byte order.
+//! Listings and archives omit links, mounts and the files that the link's creator cannot read.
 
 mod browse;
 mod html;

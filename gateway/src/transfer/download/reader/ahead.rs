@@ -5,6 +5,13 @@
 //! down. It makes one attempt. The [`Reader`] recovers from a failure when it reaches those bytes.
 //!
 //! Each read is a task. A future that nobody polls could keep a codec thread's permit, or block a fill of the cache.
+//!
+//! An early read starts only if a third of the read-ahead memory stays free, so early streams cannot fill a
+//! connection's window. After a discard, no more start until the next chunk, which limits the repeated work. A
+//! discarded part is read again, and so counts twice towards its heat.
+//!
+//! Early reads stay within the requested range, and within the page of the chunk list for which the filer has checked
+//! access.
 
 use std::collections::VecDeque;
 use std::ops::Range;
