@@ -1,5 +1,11 @@
 //! A hedge is a duplicate of a slow request, sent to another server. This module limits hedges to a fraction
 //! of all calls, so that they cannot double the load on a cluster that is slow everywhere.
+//!
+//! An append goes to up to two more volumes after 0.7 s plus its transfer time at 8 MiB/s. A small read goes to the
+//! next replica after 0.5 s, and a large one resumes there after the timeout.
+//!
+//! A hedged append that finishes first does not count against the limit. A slow server is tried last for 10 s after
+//! an append, and for 2 s after a read.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 

@@ -4,6 +4,10 @@
 //! A host that is switched off sends no reset, so only timeouts reveal it. The kernel closes established
 //! connections to it (see [`configure`]). After one connection attempt has timed out, further attempts fail at
 //! once, as if they were refused, until a background probe reaches the peer again.
+//!
+//! DNS caches can hold a restarted server's old address, so that server reports itself ready only once it can reach
+//! its own name. With TLS, clients also detect that another server now has that address. Servers do not learn
+//! addresses from callers: a filer could then lead while gateways cannot reach it.
 
 mod names;
 

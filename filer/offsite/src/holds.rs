@@ -2,6 +2,10 @@
 //!
 //! A hold names the point's base, and its holder is the restored store's incarnation. Servers cannot delete objects,
 //! so a holder renews a hold by writing another, and releases all its holds by writing a marker.
+//!
+//! A restore writes its hold, and then checks that the base's point is still listed. Pruning deletes the points,
+//! and then lists the holds again before it deletes anything else. One of the two therefore always notices the
+//! other.
 
 use std::collections::BTreeSet;
 

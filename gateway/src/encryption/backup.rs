@@ -9,6 +9,9 @@
 //!  │ version │ n │ master key │ m │ wrapped secret │ ciphertext: see format  │
 //!  └─────────┴───┴────────────┴───┴────────────────┴─────────────────────────┘
 //! ```
+//!
+//! Encrypting parts with the master key directly would cost one Vault call per MiB, and a secret kept by the client
+//! could be lost. Part 0, which describes the backup, stays in plaintext, so listing backups needs no master key.
 
 use std::sync::Arc;
 

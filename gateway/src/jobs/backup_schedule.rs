@@ -2,6 +2,17 @@
 //!
 //! Gateways do not coordinate. Each decides from the filers' list of backups whether one is due. If two start
 //! together, the filer keeps one export, and the other gateway releases its backup.
+//!
+//! The filer keeps one exported file at a time, so a new backup would interrupt a client that is still downloading
+//! one. The schedule waits for that client for half of the backup interval, but between one and six hours. A
+//! gateway also times its last backup on the monotonic clock, so that wrong timestamps can neither speed up nor
+//! stop the schedule.
+//!
+//! A single server's default schedule, and any schedule under `--begin-empty`, skips a store without contents. The
+//! backup of an empty store that an operator starts for a recovery would otherwise be the newest.
+//!
+//! Backups expire in log time, which lags after a long downtime. If they pile up meanwhile, the schedule releases
+//! the oldest one that has expired by the wall clock.
 
 use std::sync::Arc;
 use std::time::Duration;

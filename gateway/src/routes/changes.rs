@@ -2,6 +2,13 @@
 //!
 //! A grantee's pages are *private*: it must not learn of the changes that the filer left out. Its cursors are
 //! therefore encrypted afresh for each reply and expire by age, and its pages end only when they are full.
+//!
+//! While a client waits, the gateway repeats its call every two seconds, because a longer silence looks like a
+//! failed filer. The gateway fills a page from up to 100 filer calls, each of which examines about 10,000 records
+//! or 2,000 entries and grants.
+//!
+//! A grantee that is further behind gets a short page with the flag `more`, and asks again. The tenant's own keys
+//! and managers keep plain cursors, even if a bucket policy hides changes from them.
 
 use std::time::Duration;
 

@@ -1,5 +1,10 @@
 //! Replica confirmation: sends servers the map's entries for the volumes that they hold. A replica of a
 //! replicated volume accepts no appends until it is confirmed.
+//!
+//! After 10 s without a master, any replica answers `unavailable` for a needle that it lacks. A server that the
+//! masters reject, for a duplicate id or the wrong cluster, accepts no appends at all.
+//!
+//! A volume whose only server is down stays unsealed, since no replica can persist the epoch.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,11 @@
 //! The filer inside a gateway that serves a restored backup (`hay gateway --restored-dir`).
 //!
 //! It has no port and no client of the masters or volume servers, so it can change only its own directory.
+//!
+//! `hay offsite open --backup` serves a backup's files beside the running store, which it must not change. It runs
+//! `hay gateway --restored-dir`, whose built-in filer cannot reach the cluster, and which makes only read calls to
+//! masters and volume servers. A flag on `hay filer` would be easy to forget, and would leave the gateway able to
+//! write.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,6 +1,10 @@
 //! Reads ranges of shards, and reconstructs those that are lost, corrupt or slow.
 //!
 //! A failure has the code `Corrupt` only if the servers' answers show that the range is lost.
+//!
+//! If more than M shards are corrupt in different places, each 4 KiB block is reconstructed from the shards in
+//! which that block is intact. Decoding coefficients are cached, because the Reed-Solomon library's decoder costs
+//! more than a small read.
 
 use std::collections::HashMap;
 use std::ops::Range;

@@ -1,4 +1,15 @@
 //! Writes the needles that an index server copies into the shards of a new stripe.
+//!
+//! The index server sends the stripe in rows, which hold the same 1 MiB range of every shard. Up to four rows wait
+//! in a queue while it reads further needles. Shards are written with direct I/O, so the disks work during coding
+//! rather than in the last sync. Transfers are the largest CPU cost, so verification does not fetch the shards:
+//!
+//! 1. Before it sends a row, the index server reconstructs data from each parity shard, and compares the row's
+//!    needles with its stored stubs. It then records a CRC-32 of each shard's part.
+//! 2. A shard's server finishes the file only if the bytes that it received match the header's digest, a CRC32C.
+//! 3. That server reads the synced file, bypassing the page cache, checks every block, and returns a CRC-32 for
+//!    each row. These must equal the recorded ones. The two CRCs have different polynomials, so a change must
+//!    escape both.
 
 use std::ops::Range;
 use std::sync::Arc;

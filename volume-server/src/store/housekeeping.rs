@@ -1,5 +1,8 @@
 //! Per-volume housekeeping: zeroing ahead and checkpoints, which run on short-lived threads, and
 //! truncation after a seal.
+//!
+//! Zeroing ahead pays because a sync that changes the file size costs twice as much. A checkpoint is written when
+//! the file has grown by four times the checkpoint's size, clamped to between 256 MiB and 1 GiB.
 
 use std::io;
 use std::sync::Arc;

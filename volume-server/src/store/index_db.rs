@@ -1,5 +1,16 @@
 //! The database that holds all on-disk indexes of a server, in its own directory. It is derived data: if it
 //! cannot be opened, it is rebuilt from the volume files.
+//!
+//! `--index-cache-mb` caches blocks and Bloom filters, which take 1.3 bytes per needle. Up to 16,384 changes per
+//! volume (1,024 if sealed) stay in memory, which bounds the replay after a crash. Writing them to the database
+//! delays writers by about 0.1 s.
+//!
+//! Missing or corrupt rows of the index are rebuilt from the volumes, and a change of index type only converts
+//! checkpoints. After a database error, appends, deletes and lookups whose result could be wrong fail until a
+//! restart.
+//!
+//! LevelDB is the C++ library, because rusty-leveldb 4.0.2 returned stale values, missed rows, ignores table errors
+//! and never syncs.
 
 use std::io;
 use std::path::{Path, PathBuf};

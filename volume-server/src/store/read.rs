@@ -2,6 +2,9 @@
 //!
 //! The index returns candidate records. There is almost always exactly one, and it is the right needle. For a
 //! small range of a large needle, only the block checksums and the requested blocks are read.
+//!
+//! `io_uring` is not used, because containers forbid it and it needs unsafe code. With `mmap`, a disk error would
+//! kill the process, and page faults would block request threads.
 
 use std::cell::RefCell;
 use std::io;

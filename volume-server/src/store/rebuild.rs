@@ -10,6 +10,9 @@
 //!
 //! The disk holds both files until the end. A rebuild therefore starts only if there is space for all of it.
 //! One that runs out of space is abandoned, because its files would only block other writes.
+//!
+//! An `.anew.state` is unusable if its incarnation differs from `.anew.vol`'s, or equals `.state`'s, as after a
+//! misdirected write.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -3,6 +3,18 @@
 //! After a torn write the order is: persist the incomplete flag, quarantine the tail in its own file and sync
 //! it, truncate, and rewrite and sync the bytes that may be only in the page cache. Only then are appends
 //! accepted. After a crash in between, the tail is either still in place or safely quarantined.
+//!
+//! Only a volume's contents show where it ends, because recording the end would cost a second sync. One bad read
+//! could then discard the last batch, so a record is invalid only if two reads agree, with at most 256 rereads. A
+//! volume that has lost records never answers a delete with "not found", because the needle may be among them.
+//!
+//! If the superblock is unreadable twice in a row, opening continues if the state and `node` files supply its
+//! values and the first record header verifies with that incarnation. The volume then accepts no appends, and
+//! compaction rewrites it.
+//!
+//! An unreadable file makes only its own volume unavailable, until the next startup. After a failed write or sync,
+//! the volume stays read-only across restarts until it is rebuilt; a sync is never retried. A full disk is not such
+//! a failure: the partial write is truncated.
 
 use std::io::{self, IoSlice};
 use std::path::Path;

@@ -1,6 +1,14 @@
 //! Keeps a cold-tier server's claim on the bucket, and withholds the right to write from a copy of the store.
 //!
 //! A copy has the original's ids and stubs, so only the bucket can show that there are two. See docs/design/tiers.md.
+//!
+//! The holder renews its claim at each start and stop, before each purge, and every 10 seconds. It reads the claim,
+//! records the next one on its disk, and uploads that. A crash thus never leaves the bucket ahead of the record,
+//! and no conditional write is needed. If the disk is full, only the time in the claim changes.
+//!
+//! A directory with another identity takes a claim only after it has not changed for 25 seconds. A restarted
+//! original thus writes before a copy can, even if the bucket was down when both started. If two servers take a
+//! claim at the same moment, the one whose upload was replaced notices that before its first purge.
 
 use std::path::Path;
 use std::sync::Arc;

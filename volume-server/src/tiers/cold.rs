@@ -2,6 +2,10 @@
 //! data.
 //!
 //! A *run* is a group of neighbouring ranges that one request fetches.
+//!
+//! The first cold member packs needles into immutable objects of about 16 MiB, with single PUTs so that no
+//! multipart upload is left behind. It stores a stub only after its object is uploaded. Further members copy the
+//! stubs, and each reads all data back.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

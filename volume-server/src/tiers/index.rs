@@ -3,6 +3,12 @@
 //! An index lists the names and stubs of an object's needles, from which a server can recreate a cold volume.
 //! Its name also records the *owner*: the masters whose volume the object belongs to. That record outlives
 //! the stubs, so a purge, which deletes the objects of a volume that has left the bucket, can rely on it.
+//!
+//! Deletes do not change an index. One index for each volume would have to be rewritten by several servers.
+//!
+//! A server writes the index before the object, and again once new masters confirm it as a member, so adoption
+//! passes objects on. Objects from older releases get an owner before their stubs are released. A stale stub file
+//! is kept while it points to other masters' objects.
 
 use std::collections::{BTreeMap, BTreeSet};
 

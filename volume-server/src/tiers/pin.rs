@@ -1,5 +1,9 @@
 //! Pins the needles that an operator promotes. Those in the bucket are read in their stored order, and neighbours
 //! share a request.
+//!
+//! The client drives the work in pages of up to 8,192 chunks or 256 MiB. Each replica gets a page's needles of one
+//! volume together, sorts them by their position in the bucket, and reads those at most 1 MiB apart with one GET.
+//! It stops after two seconds, and the gateway asks again for the rest.
 
 use std::fmt::Display;
 use std::sync::Arc;

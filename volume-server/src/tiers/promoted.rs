@@ -7,6 +7,10 @@
 //!
 //! For a needle without a copy, the history counts the reads towards its promotion. For one with a copy, it counts
 //! the needle's *credit*: the reads since its promotion, less one for each eviction that has spared it.
+//!
+//! On recorded traces, eviction by age and credit serves more reads than evicting by frequency, which keeps what
+//! was popular long ago. Segments also expire after a week. Cached needles are checksummed but not synced, and
+//! damage counts as a miss.
 
 mod erase;
 mod pins;

@@ -1,4 +1,9 @@
 //! Client of the masters: a cached write lease, cached volume locations, status and administration.
+//!
+//! A volume that failed a write is only skipped for 30 s. Gateways and filers accept a newer volume map from a
+//! master that is a follower only while there is no leader, because a follower can lag indefinitely. They follow
+//! redirects, so one reachable master in their list suffices. A read is retried for 8 s, and reports corruption
+//! only if every replica answered.
 
 mod lease;
 mod locations;

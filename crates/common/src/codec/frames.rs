@@ -1,4 +1,8 @@
 //! The frame table of a compressed chunk: maps ranges of the content to stored frames, without decoding them.
+//!
+//! Before allocating memory, a reader checks that the table and n frames of at most 65 KiB exactly fill the data.
+//! Each must be one frame in the current zstd format, and declare and decode to the expected size. Any violation is
+//! `corrupt`: the reader tries other replicas and copies, and reports the damage.
 
 use std::ops::Range;
 

@@ -5,6 +5,9 @@
 //!
 //! Calls that modify the disk record their call site with `#[track_caller]`. These sites are the crash
 //! points: a test disk kills the process at each of them (see docs/design/volume-store.md).
+//!
+//! Manual failpoints would cover only expected problems. The on-disk needle index bypasses this interface and is
+//! tested with random kills.
 
 #[cfg(target_os = "linux")]
 mod direct;

@@ -1,4 +1,14 @@
 //! Waits for free space when the disk is full, until the group shuts down.
+//!
+//! openraft stops permanently on a storage error, and RocksDB becomes read-only on `ENOSPC`. If the disk fills
+//! despite the reserve, writes to the Raft log wait for space. A follower falls behind, a leader loses leadership,
+//! and a sole member returns `storage_full`. A failed snapshot is retried every 2 s. Masters refuse nothing for
+//! lack of space, but a leading one stands down below 16 MiB.
+//!
+//! On a copy-on-write file system such as btrfs, a write into a preallocated segment needs space too. If there is
+//! none, the log deletes its spare segments and the next one, which makes space for deletes, and then waits. Only
+//! the write is repeated. A failed sync of records still stops the member, because the kernel may have dropped
+//! them.
 
 use std::io;
 use std::path::Path;

@@ -3,6 +3,12 @@
 //! A forced recovery starts a new group, which *supersedes* its *ancestors*: the group that the survivor belonged
 //! to, and those that this one had superseded. Two groups that share an ancestor, while neither supersedes the
 //! other, are *rivals*. Both may have acknowledged writes, so only an operator can choose between them.
+//!
+//! A forced recovery adds every recorded successor and rival to the ancestors, so one command settles both.
+//!
+//! A master's recovery skips its range of volume ids once for each member with a lower id, in addition to its own
+//! skip, and 16 times for each competing recovery that it knows of. Recoveries from different members of one group
+//! therefore assign different volume ids.
 
 use std::collections::BTreeSet;
 use std::io;

@@ -2,6 +2,12 @@
 //!
 //! Nothing is changed until that state is verified and the log is known to continue it. The source is never
 //! modified and the marker is removed last, so a crash only repeats the work.
+//!
+//! A bad sector (`EIO`) is damage, and makes a whole log segment unreadable. A full disk, a permission error, a
+//! newer format or a logic error is not damage, and never starts a repair.
+//!
+//! With `--durability async`, a rebuild after a power loss drops the entries that only the state had, with a
+//! warning.
 
 use std::cmp::Reverse;
 use std::io;

@@ -1,6 +1,14 @@
 //! Background task that triggers snapshots and log purges. It requests a snapshot once enough log bytes have
 //! been written, regardless of the entry count, and purges entries below the snapshot that no member needs
 //! (docs/design/consensus.md).
+//!
+//! A received snapshot is installed before the purge starts, so a crash cannot lose both. A member whose log starts
+//! after its newest snapshot takes a new snapshot at startup, and refuses to start if its state does not cover the
+//! gap.
+//!
+//! The leader retains the entries that a lagging member needs. Otherwise, under load, each snapshot sent to that
+//! member would be obsolete on arrival. Retention ends at 4 GiB, a million entries or 30 s without an answer, so a
+//! slow member cannot fill the leader's disk. Followers keep 1,000 entries below their snapshot.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -2,6 +2,16 @@
 //! should know of. No I/O.
 //!
 //! A member is *sick* if other voters would lead much better. A fault that all share makes none of them sick.
+//!
+//! A member is sick if another voter has sound links to a quorum without it, and either the member has no such
+//! quorum, or its syncs take over 200 ms and five times as long as that quorum's. A sync time is the median of the
+//! last five, or the age of an unfinished sync if that is longer. While one member's disk seems slow, every member
+//! times a sync in each round.
+//!
+//! A member is also sick if its free space is below its reserve, and a connected quorum has at least 16 MiB above
+//! theirs. The margin keeps disks that hover around the reserve from causing elections. With less than a quorum the
+//! leader stays, because further writes would use up the reserves that deletes need. A slow leader does not stand
+//! down for successors that are all short of space.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,11 @@
 //! The election timer. It replaces openraft's, which raises the term before it asks any voter.
+//!
+//! So that members rarely campaign together, each has its own range of timeouts: 600–700 ms, 850–950 ms, 1100–1200
+//! ms, and so on. Before that timeout starts, a member waits out the leader lease: the time after a heartbeat in
+//! which it refuses to vote for others. The lease lasts as long as the upper end of its range. With three members,
+//! an election therefore starts after 1.3 to 2.4 s.
+//!
+//! A restarted leader must win a new term, so it cannot reuse the ids of lost entries.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

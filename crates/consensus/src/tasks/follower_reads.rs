@@ -1,5 +1,10 @@
 //! Linearizable reads on a follower: all waiting reads share one request for the leader's
 //! [read index](super::read_index). A follower that cannot serve them soon refuses, and the caller asks the leader.
+//!
+//! A follower refuses at once if it lacks the entry, hears no leader, or is a learner, sick, damaged or superseded.
+//! It waits up to 100 ms for the leader's reply, and as long again to apply the entry. After a timeout, it refuses
+//! all reads for a second. It also refuses if its wall clock differs from the leader's by over a second, because
+//! credentials expire by that clock.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

@@ -1,5 +1,8 @@
 //! Tracks whether this member may serve requests: it must be the leader, have caught up, and be in contact
 //! with a quorum.
+//!
+//! A leader with other voters stops serving after four heartbeats in which no quorum has answered, or in which its
+//! disk has blocked it. openraft would keep it as the leader. It serves again as soon as a quorum answers.
 
 use std::sync::Arc;
 use std::time::Duration;

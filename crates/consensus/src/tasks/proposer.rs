@@ -1,5 +1,13 @@
 //! Group commit: batches commands while proposals are in flight, so that many share one log entry and one
 //! sync.
+//!
+//! On a busy group, an entry waits until the previous one is answered or half of the recent peak of commands in
+//! flight is queued. Otherwise one fast client fills an entry alone, and the others wait for two commits. The wait
+//! raises throughput by about a fifth at 16 and 64 clients.
+//!
+//! These alternatives showed no gain: three entries in flight, passing a sole voter's entries directly to the apply
+//! thread, and spinning in the apply thread. Storing reply channels in entries left callers waiting forever when
+//! the group stopped.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};

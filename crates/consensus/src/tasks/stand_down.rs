@@ -2,6 +2,13 @@
 //!
 //! openraft cannot step down, and its followers refuse to vote while they hear a leader. The leader therefore falls
 //! silent, which Raft treats as message loss, and the others hold an ordinary election.
+//!
+//! A vote takes two syncs, and a candidate waits 600 ms for it at the least. Voters whose syncs take 300 ms or more
+//! might therefore elect no one, and no leader stands down for them, not even on request.
+//!
+//! A sick member campaigns 3 s later than its range says, and refuses a leadership transfer. It is never barred
+//! from campaigning, because it may have the only complete log. A member that is short of space also campaigns late
+//! while any voter has ample space, and is the last choice for a transfer.
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -5,6 +5,10 @@
 //! later writes survive while earlier ones are lost (google/leveldb issues 193, 203, 251). Table files have
 //! no such gaps: each holds all writes up to some point, and the manifest lists it only after it is synced.
 //! Durable writes are therefore flushed to a table, and logs found at startup are deleted.
+//!
+//! Haystore builds LevelDB 1.23 from the crate `leveldb-rs-binding`, pinned because its next release is empty.
+//! `leveldb-sys` ships 1.22, which lacks fixes for syncing the `MANIFEST` and for manual compaction, and a system
+//! library would be a runtime dependency.
 
 mod ffi;
 

@@ -9,6 +9,17 @@
 //! other operations only briefly.
 //!
 //! Offsets are stored in units of 8 bytes (`offset_units`), so that they fit in 32 bits.
+//!
+//! Entries are kept in short sorted lists, which need neither empty slots nor rehashing. A table of 64-bit hashes
+//! would take 15 bytes, and a minimal perfect hash saves half a byte but needs all hashes at once. Storing only
+//! hashes has these consequences:
+//!
+//! - Listings must read record headers.
+//! - A corrupt header could belong to any name with that hash, so a read reports corruption, not absence.
+//! - A tombstone, the record of a delete, names its needle by offset, so rebuilding the index never has to resolve
+//!   hash collisions.
+//! - Names include a random cookie, so clients cannot provoke collisions, and the hash needs no secret. It is thus
+//!   the same on all replicas, which can compare digests: hashes of all their names.
 
 mod changes;
 mod lengths;

@@ -3,6 +3,14 @@
 //! A backup references contents that may be deleted later. While any backup is retained, copies marked for
 //! deletion are therefore pinned, keyed by the time of marking. A copy is unpinned once no backup that began
 //! before that time remains.
+//!
+//! Pinning uses the time of marking. The time at which the copy lost its last reference would be too early, because
+//! the copy may have been referenced again and backed up since.
+//!
+//! Each part of a backup in volumes is recorded in the metadata as a copy, and is collected when its own backup
+//! ends, whatever other backups exist. Parts must be recorded within a day of the backup's start, because
+//! unrecorded needles count as orphans after two days. `hay filer find-backup` never falls back to an older backup,
+//! because missing parts may be on a server that is only temporarily down.
 
 use hay_common::audit::Action;
 use hay_common::ids::BackupId;

@@ -3,6 +3,10 @@
 //! Volume servers ignore the expiry of a write lease, so a writer can still append to a volume that the masters have
 //! dropped. No reader would find those needles. A *fence* is a row that makes every command refuse to use them. If
 //! the volume returns, they are collected as unused copies or as orphans.
+//!
+//! A write that commits before the fence is listed as lost, like the volume's other files. The leading filer lifts
+//! a fence when the volume is in the map and not offline, as after an adoption. It also fences a missing volume
+//! that an older release abandoned, if the metadata has copies in it.
 
 use hay_common::ids::VolumeId;
 use hay_common::model::{Copy, Location};

@@ -3,6 +3,13 @@
 //! The metadata cannot know whether a needle is intact. A gateway omits an upload's bytes only after it has verified
 //! the copy that [`existing_copy`] names. A command that brings bytes has no such proof, so they replace the tenant's
 //! copy.
+//!
+//! A write without bytes, such as a server-side copy, an append or an upload's completion, reads nothing of the
+//! chunks that it keeps. It fails on a copy that is known to be unreadable. Two kinds of write succeed although
+//! their files are then listed as lost:
+//!
+//! - an import from a share, so that one file does not stop the others;
+//! - a file whose first 16,384 chunks are readable, because a command checks no more.
 
 use hay_common::encryption::{Encryption, WrappedKey};
 use hay_common::ids::{ContentHash, TenantId};

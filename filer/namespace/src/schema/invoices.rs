@@ -1,5 +1,8 @@
 //! Keys and values for what an invoice needs besides the meters of [`super::charging`]: traffic, tiers, past charging
 //! modes, and the names of deleted tenants.
+//!
+//! Rows d4 and d5 expire with the rows 74 of their day, and a row d7 with the tenant's last row 74. From version 31
+//! on, a mode or a round that comes into force writes d6, and the removal of a deleted tenant writes d7.
 
 use std::collections::BTreeMap;
 

@@ -3,6 +3,9 @@
 //! All rows share one key space. The first byte of a key is its family's ordinal, which never changes its
 //! meaning. Numbers are big endian, ids are 16 bytes and hashes 32, so that rows sort in scan order. For
 //! values, see [`super::values`]. The format is described in `docs/formats/metadata.md`.
+//!
+//! The time in a delete-queue key is when the copy lost its last holder. If the copy was uploaded for a rejected
+//! command whose retry may still succeed, it is when that command's session ends.
 
 use std::ops::Range;
 

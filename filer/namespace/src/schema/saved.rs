@@ -1,6 +1,10 @@
 //! The rows of the trash and of snapshots (docs/design/undo.md).
 //!
 //! A trash item, snapshot or handle is a *saved set*: a header, and copies of entries under their original paths.
+//!
+//! Usage (13) includes the totals of all rows b1. In an incomplete snapshot, a delete marker records that a path
+//! did not exist. The due time 0 completes a snapshot, 1 releases the entries of a set whose row b1 is gone, and
+//! any other is the expiry of a trash item or handle. The path in a row 60 or 63 can be an address in a snapshot.
 
 use std::ops::Range;
 

@@ -1,4 +1,76 @@
 //! The versions of the state machine.
+//!
+//! `STATE_VERSION` lists what each version adds. The versions below also changed existing commands. A hexadecimal
+//! number after "row", or in parentheses, is a row family.
+//!
+//! - 11: Native commands obey bucket denials (9f), and carry the client's address, its use of TLS and a new file's
+//!   MD5 (`Detailed`). A change of only user metadata keeps the S3 state. S3 keys are escaped, and directories
+//!   without markers come and go with their objects. Through a link, a caller changes only its own multipart
+//!   uploads, and aborts are audited. Row 9f limits retention, and a revocable import cannot be locked. A policy
+//!   can test a key's ARN, and a delete with `If-Match` needs `s3:GetObject`.
+//! - 13: Commands write v2 of row 2a, and rows b6, 2e and 0b. A renewed grant or group membership keeps its
+//!   creation time.
+//! - 14: A directory with user metadata stays when S3 deletes its last key.
+//! - 15: A new upload (80, 96) and a new part (97) count against the quota.
+//! - 17: Native commands can carry write options (`WithOptions`). A file can be renamed within a bucket with
+//!   versioning. Creating a directory sets attribute 14, and emptying the trash ends handles.
+//! - 18: A sign-in writes rows c8 and c9, users can be disabled, and S3 requests can carry a session policy. Event
+//!   rules get owners. Saved sets record directory ids and their actor, and a directory's rename writes rows b7 if
+//!   the tree has a row b0. `Change::AuditDirectory` writes row 43. Overwrites, deletes and renames that affect
+//!   such a directory write audit records, as do all restores in its tree, and a rename updates the row.
+//!   `Op::RecordReads` accepts that tenant's own reads, and `Op::RecordLinkReads` records reads by the holders of
+//!   presigned URLs and public links. Their changes have the actor `Link`, and `Op::ThroughLink` wraps their native
+//!   commands.
+//! - 19: `UndoOp::Copy` copies many files in one command. It writes the same rows as single copies.
+//! - 20: `Change::SetQuotaCount` adds or removes the counter of distinct bytes in row 13. A content's first and
+//!   last reference update it, and open uploads record their duplicates in rows 86. An upload in numbered chunks
+//!   with no size and a SHA-256 of zeros has stated chunks: any may be short, and each counts as metadata. The feed
+//!   cursors of new changes (row 2a v3) include their time, which reveals a history that was rolled back.
+//!   `Change::ReplaceSecret` gives an imported key another secret under the same id, and writes row bd. New rows c0
+//!   have version 2, and `Action::CreateProtectedLink` gives one a password. `Change::SetLinkPolicy` writes row c2,
+//!   which limits new public links and presigned URLs.
+//! - 21: The use of a directory's presigned URL or public link checks only the denials of its listing.
+//! - 22: `Change::SetKeyDisabled` updates rows 12 and 14, and `Op::RecordKeyUses` rows 14. A client's changes (row
+//!   2a) have its address. `Action::Review` binds public links, accepts links and ends leases. New public links are
+//!   bound, and other tenants' links are read-only. Their deletes with `edit` create exempt sets. Restricted
+//!   callers' leases count in rows c6 and end with their access. Audited directories have chains of their own.
+//! - 23: A new copy in a fenced volume (row a1) is refused.
+//! - 24: `Change::MakeKeyWithPolicy` writes rows ca, and `Change::SetDirectoryQuota` rows cc and cd.
+//!   `Op::CountQuota` continues a first count, and every command updates the counters. An S3 write can state its
+//!   version's time. An editor's redundant ACL is dropped. A public grant from a gateway without anonymous access
+//!   succeeds without row 92. At a tenant's limits, a new key removes an expired one, and a sign-in removes idle
+//!   users of rules.
+//! - 25: `Action::ReplaceCopy` points a row 21 at a new, encrypted copy. It changes no entry and no usage.
+//! - 26: `Action::AddCreditedReferences` leaves credited bytes out of an unpublished row 24, and out of row 13.
+//!   Publishing takes the size from the last row 25. `Op::WithLabels` gives a native write's file stored headers,
+//!   tags and S3 digests, and `UndoOp::Copy` takes them from each source. A change of a current file's tags, ACL or
+//!   lock writes a row 2a. An overwrite with the same content hash adds a trash item if only one of the two files
+//!   has a manifest.
+//! - 28: A command with a new copy points row 21 at it even if the tenant's copy has no known fault, unless that
+//!   would weaken the encryption. Staged bytes replace a copy in a volume, and a put whose bytes are not staged is
+//!   refused unless the tenant's copy is. The replaced copy's row 28 names the tenant, and `Op::Reinstate` points
+//!   row 21 back at it. An importer without a secret encrypts a replacement with that of its import.
+//! - 29: A rename, a restore and the return of an old version write attribute 17. A delete in a shared namespace
+//!   creates an exempt set. A policy in row 72 that encrypts outlasts its directory. A rename, a restore and an
+//!   import write rows 77, replacing a copy with a better encrypted one row 78, and its collection rows 79.
+//!   `Op::Conversion` replaces copies, and removes rows 77 and 79. A new grant or membership writes v2 of row 50,
+//!   unless a sign-in makes it. `Action::MirrorFence` writes row ce. A client's command whose rows 2a a fence
+//!   forbids is refused, and `Op::FromMirror` names its mirror's run. The activation turns each `hay-failover:`
+//!   statement of a bucket policy (91) into a fence. A tree without row c2 has the creators 5. The activation gives
+//!   them to a row with viewers and a lifetime, unless the audit log shows that viewers were chosen. Removing a
+//!   member of a shared namespace removes its rows c0 there. Denials bind native commands whatever row 9f says, and
+//!   policies take the unspecified address as unknown. A member whose credentials are all keys with policies, one
+//!   of them imported, gets no other kind; removing such a key records that in row 18. A download link to a file
+//!   gets a row c3. The activation binds existing links, and one that lacks its binding is suspended.
+//! - 30: `Action::Append` and `Action::AppendStaged` copy the first rows of a file's manifest into a new one, and
+//!   publish it. If that leaves the old manifest draining, they remove those rows from it instead of adding
+//!   references. Completing an upload of 1,024 to 4,096 chunks also applies its `Op::DedupLeaf` steps.
+//! - 31: A directory's rename writes rows e4, which links follow in S3 commands and acceptances.
+//!   `Change::SetWeight` writes v11 of row 10. `Change::MakeUserWithKey` writes the rows and audit records of a new
+//!   user and of its key. A snapshot's restore to the present path of a renamed directory is refused if other
+//!   grants or settings apply there. `Action::NarrowToken` audits a narrow token, and `Op::Scoped` wraps its
+//!   holder's commands. In the keys of their uploads, the principal is a UUID from the SHA-256 of the real one, the
+//!   scope's digest of tree and path, and its access.
 
 /// The highest state-machine version that this program supports.
 ///

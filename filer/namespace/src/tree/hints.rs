@@ -3,6 +3,15 @@
 //! A hint holds no reference, and is not updated when the tenant moves to another copy. A stale hint is
 //! harmless: the needle's key comes from the entry's own content hash, so the read finds that content or
 //! nothing. A change of a hint is not a change of the file, and writes no other row.
+//!
+//! There are no hints for:
+//!
+//! - staged and encrypted copies, whose reads need other rows anyway;
+//! - chunks above 1 MiB (stored plus decoded bytes, if compressed), which are read in parts and could be collected
+//!   in between;
+//! - tenants that have ever used encryption, because a hint could name a replaced plaintext copy.
+//!
+//! Updating a hint when its copy changes would need an index from contents to paths.
 
 use hay_common::ids::{ContentHash, TenantId};
 use hay_common::model::Copy;

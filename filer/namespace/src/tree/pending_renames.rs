@@ -4,6 +4,13 @@
 //! size. Rows are keyed by path, however, and moving millions of them takes many commands. Until then the
 //! tenant has a list of pending renames, and all reads and writes of its tree go through an overlay that maps
 //! each path to its stored key. Rows are moved in path order, so one cursor shows which have been moved.
+//!
+//! Requests that must wait for the move get `overloaded`, because gateways would conclude from `unavailable` that
+//! the leader is down.
+//!
+//! A rename can make the paths below the directory too long or too deep. Each tenant records its greatest path
+//! length and depth, which usually proves that the new paths fit. Otherwise the filer checks up to 10,000 paths,
+//! and refuses the rename if there are more.
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::TenantId;

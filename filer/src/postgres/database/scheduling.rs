@@ -1,4 +1,8 @@
 //! Chooses a command's queue and locks, and divides garbage collection into small transactions.
+//!
+//! Garbage collection commits after every 20 copies, because PostgreSQL treats a read of 32 pages as a read of the
+//! whole table, which would conflict with every writer. After a conflict, a background command locks up to 128
+//! tenants whose rows it has read, so that only these wait for its next attempt.
 
 use std::sync::Arc;
 

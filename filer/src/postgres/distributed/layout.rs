@@ -6,6 +6,13 @@
 //! - A session's replies form a ring of `SESSION_WINDOW` slots, each with the sequence number of its reply. A
 //!   command's own slot shows whether the command is new, answered or too old. Commands therefore need not
 //!   raise the session's highest sequence number, and no reply has to be trimmed.
+//!
+//! A filer never caches the log time. With a stale time, it could queue a copy for deletion at a position that the
+//! collector has already passed.
+//!
+//! The database retains deleted rows for a while, and a scan from the start of a queue must cross them. Only four
+//! queues avoid this by storing where their live rows begin: those of copies to delete, of references to release,
+//! and of expiring manifests and idempotency keys.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;

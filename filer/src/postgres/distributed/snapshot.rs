@@ -1,4 +1,9 @@
 //! The stored rows as one transaction sees them. All methods block the thread.
+//!
+//! A query reads one snapshot. CockroachDB aborts a query that meets a row written so close to its start that the
+//! nodes' clocks cannot order the two. The query then restarts from a savepoint, at most once per database node.
+//! Queries are serializable too, so once one has seen a revocation, an earlier write can no longer change what it
+//! read.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeSet, HashMap, HashSet};

@@ -1,5 +1,12 @@
 //! The two jobs that keep the record of losses. One copies the masters' faults into it. The other audits the
 //! recorded volumes, which can take hours and must not delay the first.
+//!
+//! After an election and then daily, the leader also reads one copy of each hot or warm volume, to find volumes
+//! that the masters do not know, or whose ids they have assigned again.
+//!
+//! Data may have been lost while the store was down. A filer's first writes therefore wait for the masters' list of
+//! faults, for up to 5 s within a minute of its start. The masters withhold that list for up to 3 s while a server
+//! that has just started checks its bucket. A bucket that has not answered by then counts as failing.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,13 @@
 //! One audit: a scan of all copies that finds and counts the unreadable ones in the recorded volumes.
+//!
+//! When a volume's row changes, an audit reads one byte of each referenced copy, or all bytes if the volume has
+//! known damage. It must scan the rows of all copies, because they are not ordered by volume, and it works at most
+//! a quarter of the time. It stores its result only if the volume's row has not changed meanwhile, so it never
+//! hides a newer finding. Unreadable copies are audited again daily, or when their volume changes. One that can be
+//! read again returns to use, even if it was abandoned.
+//!
+//! If another tenant has an intact copy, the audit merges the two. An offline or missing volume may return, so
+//! until it is abandoned, the other copy must have as many replicas and as fast a tier, as in any merge.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;

@@ -1,6 +1,13 @@
 //! The leader's job that brings a restored store's contents from the bucket into volumes.
 //!
 //! Like the packer, it stores needles before it records them, so a crash leaves at most a few objects' orphans.
+//!
+//! The fetch waits while servers hold volumes that the masters do not know, so that these can be adopted first. A
+//! single `hay server` adopts its own automatically.
+//!
+//! Gateways read restored copies through the leading filer, with one ranged request per MiB, until it has fetched
+//! them. Recreating the old volumes as cold volumes would spread these reads, but would need adoption by the
+//! masters, credentials on each volume server, and an exception from the cold tier's purges.
 
 use std::sync::Arc;
 use std::time::Duration;

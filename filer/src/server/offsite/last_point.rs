@@ -1,5 +1,12 @@
 //! Ships a recovery point before a server stops. A stop must not depend on the bucket, so every wait has a deadline, and
 //! ends at once if shipping fails.
+//!
+//! A point needs a quorum of the filers, and the volumes. A process that is told to stop cannot know whether the
+//! others have been told too. Each machine, and each separate filer with other voters, therefore asks the leader
+//! for a point, and keeps its vote and its volumes until the answer. A machine asks after its gateway's last
+//! response, so that the point holds that write too. The leader answers once no request is left, so machines that
+//! stop together are released together. Any other shipping filer publishes its last point by itself, after its last
+//! write.
 
 use std::time::Duration;
 

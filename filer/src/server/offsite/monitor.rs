@@ -1,4 +1,11 @@
 //! Runs on every filer. It keeps the unshipped entries of the Raft log, and reports the copy's state in the metrics.
+//!
+//! Each filer keeps unshipped log entries up to 4 GiB or a million entries, and not within 1 GiB of its free-space
+//! reserve. If it has to drop some, a new chain starts with a new base.
+//!
+//! A leader without `offsite.url` treats the copy like an outage: the metadata keeps the URL, and new copies are
+//! still queued. The status reports that URL until `hay offsite end` removes it. No filer writes to a remembered
+//! URL, so a copy of the metadata inherits no access. A restore keeps the URL only with `--take-over`.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,6 +2,10 @@
 //!
 //! The metadata cannot tell them apart. A filer therefore ships only once it is known to belong to the *original*, the
 //! store that writes to the prefix, or once that prefix has been silent. See docs/design/offsite.md.
+//!
+//! A writer whose points are rare or slow uploads an empty part after 35 seconds without a point, or 5 seconds
+//! after a shorter interval, so its prefix never falls silent. Its next point, at the latest that of its stop,
+//! makes a copy of the store an old one.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

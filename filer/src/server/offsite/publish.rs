@@ -2,6 +2,14 @@
 //!
 //! The point's metadata is fixed while garbage collection is held back, and before the epoch rises. Every copy that it
 //! needs is therefore in the bucket, or readable and queued under an earlier epoch.
+//!
+//! The command that gives a copy its needle also queues it under the current epoch, a counter that separates one
+//! point's copies from the next one's. Each command of the shipper names its epoch, which fences a deposed leader.
+//! The commands that record placements come after the point's log position, so a restore would not replay them. The
+//! shipper therefore also uploads the placements as a list.
+//!
+//! A base is taken daily, by each new leader, and when the commands since the last one exceed both its size and 256
+//! MiB.
 
 use hay_consensus::Group;
 use hay_offsite::{Base, OffsiteError, Point, Stream};

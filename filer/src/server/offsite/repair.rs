@@ -3,6 +3,11 @@
 //! Nothing in the bucket is changed or deleted, because earlier points may need the intact part of an object. A scan
 //! ships damaged contents again under new names, and a new chain then replaces all metadata. Every point in the current
 //! chain is therefore free of the damage that was known when the chain began.
+//!
+//! The progress of a repair is only in the leader's memory. The next leader takes a base and scans anyway, but a
+//! scan sees only the bucket's listing, and misses altered bytes. The contents that the audit has found altered are
+//! therefore shipped first. A copy that the volumes cannot serve keeps its placement in a missing object, because
+//! that object may return.
 
 use std::collections::BTreeSet;
 

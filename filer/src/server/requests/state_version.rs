@@ -1,6 +1,14 @@
 //! Raises the state-machine version through the log once all filers support it (docs/design/metadata.md).
 //!
 //! A command or job waits until its version is active, so the code that proposes has no branches for older versions.
+//!
+//! The switch is automatic, because operators would forget a manual one or use it too early. Negotiation in
+//! messages would miss offline members.
+//!
+//! Version 31 is activated without asking, so a filer that is down does not delay it. Every release with protocol
+//! number 1 supports it, and no other release can take part. Background jobs start once it is active. A command
+//! waits for it for up to 2 seconds, and then fails as `unavailable`. The code that proposes commands therefore has
+//! no branches for older versions.
 
 use std::sync::Arc;
 

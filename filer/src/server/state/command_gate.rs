@@ -1,5 +1,11 @@
 //! Admits client commands before they are proposed. The log applies commands in the order of their arrival, so a
 //! backlog must form here, where tenants can overtake each other.
+//!
+//! Ordinary commands overtake a waiting bulk step, so its sequence number may fall out of the session's window, and
+//! the filer refuses it as too old. The gateway then sends the step again in a session that only such commands use.
+//!
+//! If there are several filers, a wait ends with `overloaded` after two seconds, because a gateway takes three
+//! seconds of silence for a failed filer.
 
 use hay_common::clock::SharedClock;
 use hay_fair::{FairPool, Permit};

@@ -1,6 +1,9 @@
 //! Finds the key ranges in which scans keep passing deleted rows.
 //!
 //! RocksDB keeps a deleted row until a compaction reaches it, which in a quiet range may never happen.
+//!
+//! Once scans have passed 100,000 deleted rows in a range, the job `deleted-rows` compacts it, and then pauses for
+//! twenty times as long as that took. A trigger on deletes would also compact the ranges that are never read again.
 
 use std::ops::Range;
 

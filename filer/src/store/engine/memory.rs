@@ -1,5 +1,8 @@
 //! The in-memory engine. A flush writes all rows to a file, and later changes are recovered from the Raft
 //! log. The file is never modified, only replaced.
+//!
+//! A query holds a lock that blocks writes for microseconds; a copy-on-write map would avoid that, but need more
+//! memory. Writing a snapshot blocks commands for about a second per million paths.
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter};

@@ -4,6 +4,9 @@
 //! Column families share the write order, snapshots and flushes, so callers see a single database. Each has
 //! its own memtables, so there are at most [`TENANT_FAMILIES_MAX`]. Further tenants use the default column
 //! family.
+//!
+//! Separate databases would lose atomic writes across tenant and cluster rows, which is why LevelDB lacks this
+//! layout.
 
 use std::collections::BTreeSet;
 use std::ops::Range;

@@ -1,5 +1,10 @@
 //! Verifies a stored copy before a write relies on it instead of the client's bytes (docs/design/losses.md). The
 //! client may delete those once the write has succeeded.
+//!
+//! To verify a copy, the gateway has all replicas read the needle and check its checksums. No data returns to the
+//! gateway. The read does not count for tiering, and bypasses the gateway's cache and promoted copies, but not the
+//! kernel's page cache. Servers that are dead or have just failed are not asked, and after one replica's answer the
+//! others have half a second.
 
 use std::time::Duration;
 

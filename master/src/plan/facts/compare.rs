@@ -9,6 +9,13 @@
 //! immediately.
 //!
 //! Mixed volumes are handled separately, in `mixed.rs`.
+//!
+//! The delay before differing replicas copy is an hour without change, or 20 seconds if the volume has more
+//! replicas than it needs. One leader starts at most as many of these repairs as the volume has replicas. The
+//! status shows differences that last another hour.
+//!
+//! An unsealed volume only grows. A leader that sees a replica shrink seals and repairs the volume at once, and
+//! never removes it as empty. A new leader does not know the old length, and relies on the digests.
 
 use std::time::Duration;
 

@@ -1,6 +1,9 @@
 //! The *sole* tiers of a single server, which have one directory: the cold tier, and a warm tier with one disk.
 //!
 //! A volume keeps one replica while it is in such a tier, so that adding the tier to a replicated store has an effect.
+//!
+//! The commit of a move into such a tier replaces all members, and requires equal digests from them. A move back to
+//! a tier with several directories restores the store's count.
 
 use std::collections::BTreeSet;
 

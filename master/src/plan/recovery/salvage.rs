@@ -3,6 +3,14 @@
 //!
 //! Each member in turn is repaired in place, with the old data as a further source. That data is deleted once all have
 //! reported success. Its server never joins the volume, so it may be read-only, full or draining.
+//!
+//! - A failure to read the old data leaves the member healthy. Retries back off from 5 s to 6 hours.
+//! - A dropped volume first returns to the map with one member. If that member fails before the volume is
+//!   replicated, the status is `degraded` until it returns or the volume is abandoned.
+//! - A coded volume is first decoded. If a stale file prevents that, the indexes store its extra needles in full.
+//!
+//! Four salvages run at a time, and none starts in a maintenance window. Only the leader knows their progress,
+//! because a repeated step copies nothing twice.
 
 use std::collections::BTreeSet;
 

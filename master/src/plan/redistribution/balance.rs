@@ -3,6 +3,15 @@
 //!
 //! Every balance move lowers the sum of `bytes² / capacity` over the tier's servers and keeps the volume's
 //! spread. Every placement move widens the spread. No sequence of them can therefore return to its start.
+//!
+//! Automatic balancing starts when utilisation differs by over 10 percentage points between servers, or when a
+//! server holds under half its share of the data and is at least 1 GiB short of it. It stops when the difference is
+//! below both 5 points and a tenth of the mean utilisation. Manual balancing (`hay volume balance`) continues to a
+//! hundredth of the mean, and also seals writable volumes. So that it ends under load, it skips volumes created
+//! after its start, and moves a replica at most twice.
+//!
+//! Both wait for repairs, absent servers and maintenance windows. Neither fills a directory beyond
+//! `pressure_percent` or balances a bucket.
 
 pub(crate) mod shards;
 mod tier;

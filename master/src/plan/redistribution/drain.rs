@@ -1,5 +1,10 @@
 //! Empties the servers that an operator is draining. Each volume moves within its tier, so the old replica
 //! stays a member until its successor has been verified.
+//!
+//! Drains and replica counts are in the masters' state, so any leader continues the work. An affected volume that
+//! is still writable is sealed only once writers have another. A drain accepts a worse spread over zones and racks
+//! only if no better server is expected back. It survives forced recovery, because its server may be about to be
+//! removed.
 
 use std::collections::{BTreeMap, BTreeSet};
 

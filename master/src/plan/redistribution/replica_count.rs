@@ -1,4 +1,8 @@
 //! Plans changes of the replica count, and the removal of surplus replicas. Repair adds the missing ones.
+//!
+//! Lowering the replica count removes unhealthy members first, then draining ones, then those that add least to the
+//! spread. The healthy replicas must be equal and, unless cold, scrubbed within a day. The masters request that
+//! scrub.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

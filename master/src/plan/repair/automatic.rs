@@ -1,6 +1,14 @@
 //! Plans automatic repair. A *pass* walks the survey's queue, least redundant volumes first, and decides for
 //! each whether a [repair](crate::plan::repair()) starts now. It runs in steps of bounded work, between which the
 //! leader releases its locks. See docs/design/replication.md.
+//!
+//! A repair waits for a busy target rather than use a worse zone or rack. Each absent member has its own delay,
+//! which a new leader restarts. If the member returns, the copy is cancelled. In a cluster on one machine, a mass
+//! failure counts servers instead of hosts.
+//!
+//! Repairs of one volume back off from 1 s to 5 minutes, or for an hour if cancelled. A repair in place has an
+//! existing member as its target. After three of them that change nothing, the leader waits for a replica to change
+//! or restart.
 
 mod stale;
 mod verdict;

@@ -1,4 +1,23 @@
 //! Creates volumes ahead of demand and chooses their servers.
+//!
+//! A server on which an append failed is suspected and the masters avoid it for new volumes. That lasts 30 s,
+//! doubling with each recurrence up to 30 minutes. After 16 failed volumes, it gets no more until it restarts or
+//! they are repaired. The reports of failures come from other servers, and can be wrong. The following rules allow
+//! for that, and affect only availability:
+//!
+//! - A partitioned server blames all its peers, so reports from the time of a disconnection are discarded. Of two
+//!   servers that blame each other, the one with more accusers is suspected.
+//! - Two servers whose common volume never accepted an append share no new one while either is suspected. Each side
+//!   of a partition thus gets its own volumes.
+//! - If too few other servers remain, suspected ones get the volumes that writers are waiting for. If those fail
+//!   too, creation backs off from 1 s to 5 minutes, so a firewall cannot cause endless volumes.
+//! - If avoidance would put replicas in one zone or rack, only one such volume is created for small contents and
+//!   one for large ones, because the placement outlasts the failure.
+//!
+//! Volumes are created ahead of demand, so some stay empty. The masters drop a volume from the map only if it did
+//! not become writable within ten minutes, or if it is sealed and all members are healthy and empty, since one disk
+//! can lose writes. Each server checks again before deleting. Ids are not reused, and masters report only ids that
+//! they assigned as dropped.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,19 @@
 //! Creates reduced volumes, which start with fewer members than their replica count, while missing servers prevent
 //! full ones. They are sealed once a full volume is writable, and repair then adds the other replicas. See
 //! docs/design/replication.md.
+//!
+//! - The masters create reduced volumes only if missing servers are the reason why no tier can take a full volume.
+//!   Such a server has been silent for 3 s, has a disk that does not respond, or is suspected and has failed a new
+//!   volume's first append. One that is full, draining or not yet registered is not missing.
+//! - Each available host is the primary of one ready reduced volume for each size class. Leases prefer full
+//!   volumes.
+//! - Filers compare their voters with the replicas that a write gets now, so they may stage small files while
+//!   volumes are reduced.
+//!
+//! A single `hay server` without `--replicas` has a minimum of 1. No other server can join it, so a read-only,
+//! broken or removed directory is also a reason for reduced volumes, once all directories have reported or failed.
+//!
+//! The leader records the setting in the masters' state, and each new leader records its own value.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -1,4 +1,14 @@
 //! A machine's first contact with its peers, before it changes its directory.
+//!
+//! An empty newcomer waits for a running group or for all of its peers. One with data does not wait, because its
+//! clients do. Two with data can therefore miss each other. If they start at the same moment, only one gets a
+//! group, so a newcomer starts its other roles and creates `DIR/joined` only after its master has one. If they
+//! cannot reach each other, both get a group. A machine that began as a single server therefore compares its peers'
+//! groups with its own at every start, and each second until it has grown. It exits if they differ, unless the
+//! peer's group was recovered from its own.
+//!
+//! A joined machine creates a missing `DIR/master` or `DIR/filer`, because its volumes must survive the loss of a
+//! member. For the same reason, it runs without a superseded member.
 
 use std::sync::Arc;
 

@@ -12,6 +12,12 @@
 //! Only needles named by a tombstone are dropped, whatever the index contains. If tombstones became corrupt
 //! after the index applied them, at most that many other needles are dropped. Any failure before the new
 //! state is published leaves the old file unchanged.
+//!
+//! Batch times are preserved, for orphan detection. The old file stays if no replica can supply a needle, or if an
+//! incomplete volume has an unreadable region, which may hold unindexed needles.
+//!
+//! A failed compaction backs off from a minute to a day. A disk failure during the switch leaves the volume
+//! read-only until a restart. Compaction ignores `--background-rate` while the disk is short of space.
 
 mod dead;
 mod source;

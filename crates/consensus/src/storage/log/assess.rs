@@ -1,5 +1,17 @@
 //! Decides, without I/O, which of the records found at startup form the log, and what the unreadable ones
 //! mean (docs/design/consensus.md).
+//!
+//! Corruption of acknowledged entries can look like a torn tail. Any of these proves that an unreadable entry had
+//! been synced:
+//!
+//! - A later record's synced offset, which states how much of the segment was durable when that record was written.
+//! - A record in a later segment, because a segment is synced before the next is used.
+//! - `log/clean-stop.new`, where a clean stop records the log's end. Every release deletes `.new` files at startup,
+//!   so that mark cannot go stale.
+//!
+//! The commit index in a record proves nothing more: with `--durability sync` the synced offset already covers it,
+//! and with `async` a committed entry may not be durable. After a crash, last records whose disk sectors were wiped
+//! entirely leave no trace, unless the state has applied them.
 
 use std::ops::Range;
 

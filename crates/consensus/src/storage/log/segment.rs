@@ -13,6 +13,9 @@
 //!
 //! Format 1 has no salt and is zero from offset 44, so its mark is the easily guessed generation. Such
 //! segments are read but never appended to.
+//!
+//! Zeroing a reused segment would double the writes. Seeding the 32-bit checksum instead of using a salt would be
+//! too weak, since a segment fits a million forged headers.
 
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};

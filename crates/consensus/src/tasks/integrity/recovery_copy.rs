@@ -1,5 +1,9 @@
 //! Maintains the recovery copy, a verified copy of one snapshot that shares no file with the state, and keeps
 //! the log from being purged above it. It is stored like a snapshot, in `recovery/`.
+//!
+//! A copy that does not fit above the reserve (16 MiB on a master) is retried every minute with a warning. The log
+//! is purged meanwhile, and the old copy is deleted once the log no longer reaches back to it. After other
+//! failures, the old copy and its log are kept up to 8 GiB or two million entries.
 
 use std::io;
 use std::sync::Arc;

@@ -2,6 +2,12 @@
 //!
 //! The settings that most requests need are in one small row. Each larger setting has a row of its own, so
 //! that only the requests that use it decode it.
+//!
+//! A top-level directory has a row 90, and attribute 9, only while one of its settings differs from the default. It
+//! has a row 92 while it has CORS rules, or a policy or ACL that may allow unsigned requests; once an object has
+//! had such an ACL, the row stays. All these rows are removed with the directory. A row 92 of a deleted tenant is
+//! ignored. From version 11, CORS rules alone get a row 92 only if there is none, and a public bucket can take it
+//! over. The activation of version 11 writes row 9f, as undecided, if the store had version 8 to 10.
 
 use std::ops::Range;
 

@@ -8,5 +8,5 @@ pub mod objects;
 pub const SINCE: u8 = 8;
 
 /// First state-machine version in which S3 and the native API agree on access, names and checksums. The changes
-/// are listed in docs/formats/metadata.md.
+/// are listed in `schema/state_version.rs`.
 pub const AGREEMENT_SINCE: u8 = 11;

@@ -1,4 +1,12 @@
 //! Keys and values of multipart uploads.
+//!
+//! Through a link, a row 96 has the id of the owner's top-level directory and the key below it. In a shared
+//! namespace, it has the id of the root.
+//!
+//! The bytes of open uploads count as bytes of unpublished manifests (13). The parts of a closed upload remain,
+//! uncounted, until their row 98 is processed. The manifest that a completion builds records 0 bytes until it is
+//! published. From version 11, that manifest may hold new chunks of the same data. An object with more than 4 parts
+//! has a row 9b, which is removed with its manifest.
 
 use std::ops::Range;
 

@@ -4,6 +4,9 @@
 //! after any crash. Records are numbered per tenant without gaps, so a reader misses none and learns nothing
 //! about other tenants. The retention period limits how long a reader may be offline
 //! (docs/design/metadata.md).
+//!
+//! A recursive delete that needs several commits records each entry, because the client may stop halfway. The
+//! command that expires records contains the retention period, so all filers drop the same ones.
 
 use hay_common::ids::{EntryId, TenantId};
 

@@ -3,6 +3,10 @@
 //! In each, one command has read its rows and is about to commit when the rival's commands run. A serializable
 //! database makes it start again. In all races but the first, the two sides write different rows, so snapshot
 //! isolation lets both commit. The checks judge the resulting metadata, not the database's error codes.
+//!
+//! A pause ends after 8 s, because on some databases the paused transaction's reads block the other's writes. A
+//! correct result is then reported with a warning, since a stall would look the same. If the check's preparation
+//! took more than 4 s, the database is too slow for the race to prove anything, and the check fails.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};

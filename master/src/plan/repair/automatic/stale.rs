@@ -7,6 +7,24 @@
 //!
 //! A file in the cold tier holds only stubs, which point to the bucket. It is never writable, so it starts with
 //! the needles of all members, and the cold members that succeed it start with its needles.
+//!
+//! The masters delete a surplus member or stale file directly only if the volume is not mixed, has enough healthy
+//! replicas, and one of these holds:
+//!
+//! 1. Its digest equals theirs. If they are incomplete, nothing else is accepted.
+//! 2. The current leader replaced or cancelled it, and saw another replica with at least as many needles.
+//! 3. It has no more needles than they have, or their deleted bytes explain the difference.
+//! 4. It is a stale index of a cold volume. The indexes that replaced it started with all its needles.
+//!
+//! The masters also delete an index whose objects were purged from the bucket, and a dropped volume's file that is
+//! empty or meets condition 2. If the masters were ever lost, a stale file may be another volume with the same id,
+//! so these two cases and condition 3 do not apply to it. Any other stale file is salvaged. With `--heal-after
+//! off`, stale files are deleted only on draining servers.
+//!
+//! For a surplus member that is dead, these conditions are tested on its last report. If they do not hold, it
+//! leaves the volume when automatic repair would replace it, and keeps its file. It stays if it is the volume's
+//! last member in the cold tier, or if the others are incomplete; the status then asks for its return or for
+//! `--lost-server`.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
