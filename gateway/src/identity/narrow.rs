@@ -5,6 +5,10 @@
 //! ```
 //!
 //! The signature has the kind [`UrlKind::Token`], which is not valid in a URL. No other kind is valid in a token.
+//!
+//! A holder is a visitor, who must learn nothing about the tenant. Its uploads always store their bytes, so that their
+//! speed reveals no duplicate. Its idempotency keys are private to the token, and its errors omit quota figures. It can
+//! set no user metadata, because clients take some files for symlinks by their metadata.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

@@ -164,7 +164,7 @@ fn tutorials_work_one_after_another() {
     follow_users_guide(&mut reader);
     follow_sharing_guide(&mut reader);
     follow_cli_guide(&mut reader);
-    for block in marked_blocks("undo.md") {
+    for block in marked_blocks("guides/undo.md") {
         reader.run_block(&block);
     }
     assert_eq!(std::fs::read(reader.home.path().join("run-7/labels.csv")).unwrap(), b"cat\n");
@@ -177,7 +177,7 @@ fn follow_cli_guide(reader: &mut Reader) {
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
         std::fs::write(path, file).unwrap();
     }
-    for block in marked_blocks("cli.md") {
+    for block in marked_blocks("guides/files.md") {
         reader.run_block(&block);
     }
     assert_eq!(std::fs::read(reader.home.path().join("copy/2026/a.jpg")).unwrap(), b"photos/2026/a.jpg");
@@ -189,7 +189,7 @@ fn follow_readme(reader: &mut Reader) {
     for directory in ["docs", "elsewhere"] {
         std::fs::create_dir(home.join(directory)).unwrap();
     }
-    for copy in ["README.md", "docs/usage.md"] {
+    for copy in ["README.md", "docs/copy.txt"] {
         std::fs::write(home.join(copy), &page).unwrap();
     }
     for block in readme_blocks(&["Storing files", "Tenants and sharing"]) {
@@ -201,7 +201,7 @@ fn follow_readme(reader: &mut Reader) {
 
 fn follow_sharing_guide(reader: &mut Reader) {
     let mut refused = 0;
-    for block in blocks("sharing.md", &["A first try"]) {
+    for block in blocks("guides/sharing.md", &["Share a folder"]) {
         let block = match block.contains("revoke ID") {
             true => block.replace(
                 "revoke ID",
@@ -223,9 +223,9 @@ fn follow_sharing_guide(reader: &mut Reader) {
 }
 
 fn follow_users_guide(reader: &mut Reader) {
-    let headings = ["Users", "Groups", "A tenant as a whole", "Keys and their secrets"];
+    let headings = ["Add users", "Groups", "End access", "Keys and their secrets"];
     let mut refused = 0;
-    for block in blocks("users.md", &headings) {
+    for block in blocks("guides/users.md", &headings) {
         let block = match block.contains("--key ID") {
             true => {
                 let id = reader.json("hay group list hooli --json", "groups", "id");

@@ -1,5 +1,8 @@
 //! Parses access keys in the forms in which other stores and their clients keep them. Errors never quote the
 //! text.
+//!
+//! Names can have any letter case. A comment after a secret is refused, as are quotes in `ID:SECRET`, because they
+//! could be part of the secret. Such a key must be written as JSON.
 
 mod csv;
 mod json;

@@ -16,9 +16,8 @@
 //! editor can replace or move the link. Checking the creator's rights would cost a lookup, and fail once the creator is
 //! deleted. Administrator rights do not apply through a link, so a malicious one cannot exploit them.
 //!
-//! A link is read-only until its tenant accepts it if another tenant or an ordinary user placed it, or another tenant
-//! renamed it. So is a moved link that was created in a directory that the target's tenant could edit. Writes do not
-//! follow links in another tenant's tree, and never follow one with an administrator's rights.
+//! A tenant's own link needs acceptance too after another tenant renames it, or after any move if it was created in a
+//! directory that the target's tenant could edit. Writes do not follow links in another tenant's tree.
 
 use hay_common::audit::{Action as AuditAction, Event};
 use hay_common::error::ErrorCode;

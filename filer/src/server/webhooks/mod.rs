@@ -4,6 +4,10 @@
 //! and an idle tree costs nothing. A deposed leader's tasks may overlap with its successor's for a moment. That only
 //! repeats events: each task sends in the feed's order from a position that was delivered, and a stored cursor never
 //! moves back.
+//!
+//! A target gets at most 8 concurrent requests, each for another tree. It is served for 1,000 trees at once, and
+//! further ones take turns. A tree's undelivered events survive 64 replacements or deletions of rules for all tenants,
+//! after which the changes of the older rules count as missed.
 
 mod delivery;
 mod sender;

@@ -1,4 +1,6 @@
 //! A secret for an issuer, in a file that may be replaced while the gateway runs.
+//!
+//! If the new file is unreadable or the issuer refuses its contents, the last secret that worked is used.
 
 use std::io;
 use std::path::{Path, PathBuf};

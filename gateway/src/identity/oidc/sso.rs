@@ -5,11 +5,8 @@
 //! PKCE verifier or the refresh token, so any gateway can continue, and no other secret can reach the issuer.
 //!
 //! The bearer token is normally the ID token. If the first rule that could match needs claims from the issuer's
-//! UserInfo endpoint, or a renewal returns no ID token, the gateway signs the claims itself, with a key derived from
-//! the cluster key. Asking UserInfo for each request would make every read depend on the issuer.
-//!
-//! The `UserInfo` endpoint is called only if the first rule that could match needs a claim that the ID token lacks, or
-//! if a renewal returns no ID token.
+//! `UserInfo` endpoint, or a renewal returns no ID token, the gateway signs the claims itself, with a key derived from
+//! the cluster key. Asking `UserInfo` for each request would make every read depend on the issuer.
 
 mod provider;
 mod rotations;

@@ -3,6 +3,8 @@
 //! An upload's chunks have the client's boundaries and arrive in any order. At completion, the data is reread
 //! and stored as new chunks, except those that the tenant already has. One command then publishes the file
 //! and discards the upload. A failure before that leaves the upload intact.
+//!
+//! A gateway rechunks eight files at a time, and one for each tenant.
 
 use std::sync::Arc;
 

@@ -2,6 +2,9 @@
 //!
 //! A tenant's references are ordered by hash, so the first ones are a uniform sample of its contents. Only the masters
 //! know the tier of a volume, so the background job supplies that.
+//!
+//! The estimate is made once a day, from 256 of up to 2,048 contents, chosen by size. Its error exceeds a few percent
+//! if a few contents among many thousands hold most bytes. A copy in the promoted cache does not make a content hot.
 
 use hay_common::ids::{TenantId, VolumeId};
 use hay_common::model::Location;

@@ -2,6 +2,10 @@
 //!
 //! The subject gets a new user at its next sign-in. A user qualifies only if that one would have the same rights, so
 //! nothing but the rule may have given it any, or taken any from it.
+//!
+//! Its tokens, sessions and links must have expired over an hour ago, and the longest idle go first. A user stays if it
+//! is disabled or a manager, if it has a key, a grant, an event rule or another identity, if a bucket policy names it,
+//! or if a manager has changed its groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

@@ -6,9 +6,6 @@
 //! The gateway remembers the successors for 15 minutes, in memory only, so that no refresh token enters the metadata.
 //! Once a client presents the successor, at most one minute remains, after which the issuer can detect a stolen token
 //! again.
-//!
-//! A lost reply can be recovered for 15 minutes, and only at this gateway. The old ticket works for at most 60 seconds
-//! after the new one is first used.
 
 use std::sync::Arc;
 use std::time::Duration;
