@@ -25,7 +25,8 @@ from test_chart import (
 from test_mirrors import free_address
 
 ROOT = DEPLOY.parent
-DOCUMENT, VALUES = re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/apply.md").read_text(), re.DOTALL)[:2]
+GUIDE = (ROOT / "docs/guides/apply.md").read_text()
+DOCUMENT, VALUES = re.findall(r"```yaml\n(.*?)```", GUIDE, re.DOTALL)[:2]
 BUCKETS = {"loki": "logs", "shop": "uploads", "velero": "backups"}
 SECRETS = {application: secrets.token_hex(20) for application in BUCKETS}
 MINIMAL = "apply.document.tenants.acme.trash=1d"

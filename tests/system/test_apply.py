@@ -125,7 +125,7 @@ def applied(admin):
 
 
 def test_the_manuals_document_gives_each_key_only_its_bucket(new_server, tmp_path):
-    manual = (Path(__file__).parents[2] / "docs/apply.md").read_text()
+    manual = (Path(__file__).parents[2] / "docs/guides/apply.md").read_text()
     document = re.search(r"```yaml\n(.*?)```", manual, re.DOTALL)[1]
     (tmp_path / "store.yaml").write_text(document, encoding="utf-8-sig", newline="\r\n")
     buckets = {"loki": "logs", "shop": "uploads", "velero": "backups"}

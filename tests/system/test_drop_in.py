@@ -63,7 +63,8 @@ def test_root_credentials_obtain_a_temporary_token_of_the_tenant(store):
 
 
 def test_guide_replaces_mc_admin_with_hay_apply(store):
-    document = re.search(r"```yaml\n(name: app\n.*?)```", (ROOT / "docs/minio.md").read_text(), re.DOTALL)[1]
+    guide = (ROOT / "docs/guides/from-minio.md").read_text()
+    document = re.search(r"```yaml\n(name: app\n.*?)```", guide, re.DOTALL)[1]
     command = [ROOT / "deploy/minio/docker-entrypoint.sh", "hay", "apply", "/dev/stdin", "--prune"]
     (store.directory / "hay").symlink_to(hay_binary())
 

@@ -223,7 +223,7 @@ def test_the_guide_moves_a_minio_into_the_drop_in_mode(minio, tmp_path):
     minio.mc("admin", "policy", "attach", "old", "readwrite", "--user", "app")
     (tmp_path / "hay").symlink_to(hay_binary())
     with DropIn(tmp_path / "server", MINIO_ROOT_USER="root", MINIO_ROOT_PASSWORD=minio.token) as server:
-        guide = (ROOT / "docs/migration.md").read_text().replace("acme", "default")
+        guide = (ROOT / "docs/guides/from-minio.md").read_text().replace("acme", "default")
         guide = guide.replace("https://minio.example.com", minio.url)
         guide = guide.replace("https://s3.example.com", server.s3_url)
         environment = {"HAY_SERVER": server.native_url, "HAY_TOKEN": server.admin_token}

@@ -144,7 +144,7 @@ def test_fsx(tenant, new_mount, tmp_path, operations, size):
 @needs_root
 @pytest.mark.soak
 def test_pjdfstest_fails_only_on_what_the_guide_excludes(tenant, new_mount):
-    assert all(f"| {row} |" in (ROOT / "docs/reference/mount.md").read_text() for row in UNSUPPORTED)
+    assert all(f"| {row} |" in (ROOT / "docs/reference/clients.md").read_text() for row in UNSUPPORTED)
     mount, program = new_mount(tenant, "/", "--allow-other"), ROOT / ".cache/fs-suites/bin/pjdfstest"
     output = mount.shell(
         '"$@" 2>&1 || true', program, "-c", ROOT / "tests/system/tools/pjdfstest.toml", "-p", mount.root

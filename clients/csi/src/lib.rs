@@ -1,7 +1,21 @@
 //! The CSI driver. A *volume* is here a stored directory, and its ID is its path.
 //!
 //! The *controller* creates and removes volumes. The *node plugin* is privileged: it mounts `/dev/fuse` and passes
-//! the descriptor to the node's *mounter*, which runs `hay mount` on it. docs/design/mount.md gives the reasons.
+//! the descriptor to the node's *mounter*, which runs `hay mount` on it.
+//!
+//! A FUSE mount dies with its process, and a new process cannot take over the connection, because the `fuser` crate
+//! expects the kernel's initial handshake. The mounter is therefore a `DaemonSet` with the update strategy
+//! `OnDelete`, which an upgrade does not restart. A pod for each mount would isolate memory and tokens better, and
+//! upgrade sooner. But every node would need the right to create pods, leftover pods would need collecting, and a
+//! node's drain could evict a mount before its workload.
+//!
+//! Pods do not share a mount, because a service-account token belongs to one pod. They share their tenant's cache.
+//! The mounter keeps each token in a memory-backed file. Its only access to the node is two directories, which an
+//! init container with `CAP_CHOWN` gives to its user.
+//!
+//! The node plugin calls neither Kubernetes nor the store. It is in the host's PID namespace, so that FUSE
+//! identifies the threads of all pods. The controller marks its directories with the metadata `csi-volume`.
+//! Kubernetes' sidecars register with the kubelet and watch claims, so the driver needs no Kubernetes client.
 
 mod claim;
 mod controller;

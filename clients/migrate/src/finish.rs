@@ -1,4 +1,11 @@
 //! The last pass, and the final step. Each part of that step can be repeated.
+//!
+//! A bucket becomes `finishing` in the tenant's record after one pass has compared all attributes, and another has
+//! found nothing to do. No pass follows, because lifecycle rules and keys may then change the objects.
+//!
+//! The copies to lock come from the listings, because the version map may be lost or outdated. A key that only the
+//! target lists gets no lock, and needs `--allow-incomplete`. Locks are set before lifecycle rules, which would
+//! otherwise delete old versions at once. Bucket policies come last, because a `Deny` also binds the migration.
 
 use hay_metadata::s3::SettingKind;
 

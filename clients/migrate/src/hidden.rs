@@ -2,6 +2,9 @@
 //!
 //! MinIO stores the object `a` as the file `a/xl.meta`, and no listing descends into such a directory, so `a/b` is
 //! hidden. Only the call behind `mc support inspect`, which returns the drives' files that match a glob, reveals it.
+//!
+//! A search that fails counts as something left out. MinIO's `**` does not pass a backslash, so only four levels
+//! are searched below a key that has one, and a hidden key is missed if one of its own folders has one.
 
 use std::collections::BTreeSet;
 

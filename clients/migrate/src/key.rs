@@ -1,4 +1,9 @@
 //! Carries out the plan for one key.
+//!
+//! - A repeated write would add a version, so after an error the key is listed and planned again.
+//! - Another client may write after the listing, so writes and deletes are conditional on the ETag.
+//! - A listing may be incomplete, so a HEAD request confirms that an original is gone before its copy is deleted.
+//!   Except in MinIO, the list of versions is also checked against the list of objects.
 
 use hay_metadata::s3::{Tags, Versioning};
 use hay_s3::documents::tags;

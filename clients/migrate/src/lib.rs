@@ -1,8 +1,15 @@
-//! Copies buckets and accounts from MinIO or another S3 store into a tenant (docs/design/migration.md).
+//! Copies buckets and accounts from MinIO or another S3 store into a tenant.
 //!
 //! A *run* is one call of [`Migration::run`]. A *pass* makes the target's objects equal to the source's. The *version
 //! map* records which copy belongs to which version of the source. The *final step* adds what cannot be undone:
 //! locks, lifecycle rules and keys.
+//!
+//! The state directory is locked, and the tenant's record names it, so two runs cannot overlap. Each run also
+//! revokes the previous run's key, which stops requests in flight. The administrator's token is sent to the S3
+//! endpoint only after that has accepted the run's new key and named its tenant, because `--to` may name another
+//! store.
+//!
+//! The S3 client uses no HTTP proxy and no temporary credentials.
 //!
 //! # Layers
 //!

@@ -1,4 +1,13 @@
 //! A pass over one bucket, one batch of keys at a time.
+//!
+//! A pass merges three sorted streams and streams the bodies, so its memory depends on neither the number of keys
+//! nor the size of an object.
+//!
+//! A copy has its original's time to the millisecond, which only an administrator can write. Before a batch changes
+//! anything, the times and sizes of its versions are synced to the map. After a kill, the next run therefore
+//! recognises every copy, even if the source has deleted the original. Any other version is another client's, and
+//! its key is left alone. A marker in the user metadata would be visible to applications, and a delete marker
+//! cannot have one.
 
 use futures::{StreamExt, stream};
 use hay_metadata::s3::{Setting, Versioning};

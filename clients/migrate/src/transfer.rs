@@ -1,6 +1,11 @@
 //! Streams one version from the source to the target, which publishes it only after its bytes are verified.
 //!
 //! Where the bytes do not give the source's ETag, a second read takes its place.
+//!
+//! The target checks the source's MD5, and an upload is completed only if its parts give the source's ETag. Without
+//! a checksum, an ETag that only looks like an MD5 cannot be told from damage in the source, so the copy is
+//! *unverified*. The last pass finds it again by comparing the ETag of the copy with that of its original, so no
+//! state is kept.
 
 use std::ops::Range;
 

@@ -1,6 +1,10 @@
-//! A FUSE file system on the HTTP API. `docs/design/mount.md` explains the design.
+//! A FUSE file system on the HTTP API.
 //!
 //! A *draft* is the uncommitted content of an open file. A *commit* replaces the stored file with it.
+//!
+//! The mount stores ordinary files, not blocks, so that every interface can read them. The cost is that storing a
+//! change takes time in proportion to the file's number of chunks. `docs/reference/clients.md` states what programs
+//! can rely on.
 //!
 //! # Layers
 //!

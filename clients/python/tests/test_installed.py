@@ -87,4 +87,4 @@ def test_readme_example(run, client):
 
 def test_guide_examples_and_partitioned_dataset(run, server, new_tenant):
     new_tenant("acme")
-    run(examples("docs/python.md") + DATASET_CHECKS, server.admin_token)
+    run(examples("docs/guides/python.md") + DATASET_CHECKS, server.admin_token)

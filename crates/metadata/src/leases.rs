@@ -1,4 +1,4 @@
-//! What a client with open files needs: locks, handles and options of its writes (docs/design/open-files.md).
+//! What a client with open files needs: locks, handles and options of its writes.
 //!
 //! A *lease* is a claim that ends unless it is renewed. Its *holder* is a number that the client chooses, and is
 //! private to the client's principal.

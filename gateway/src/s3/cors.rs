@@ -10,6 +10,9 @@
 //! | is unsigned | the bucket that has claimed the name, which is also the one that it will reach |
 //!
 //! In the drop-in mode, a bucket without rules has MinIO's default rule.
+//!
+//! The preflight of a request that is signed in a header can be cached for an hour. With `--s3-anonymous`, that of
+//! a write is cached only if it has `Sec-Fetch-Site`, which browsers send over HTTPS.
 
 use hay_cluster_client::filer::s3::{CorsRule, ErrorFields, S3Code, S3Read};
 use hay_common::error::{ErrorCode, Failure};

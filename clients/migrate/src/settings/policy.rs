@@ -1,6 +1,9 @@
 //! Translates a bucket policy, so that it allows nothing here that it did not allow in the source.
 //!
 //! A policy with a statement that cannot be translated is left out whole, because that may be its `Deny`.
+//!
+//! MinIO evaluates a bucket policy only for unsigned requests, so each statement that is translated from it
+//! requires that `aws:PrincipalArn` is absent.
 
 use serde_json::{Map, Value, json};
 

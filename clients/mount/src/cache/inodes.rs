@@ -2,6 +2,12 @@
 //!
 //! An inode lives until the kernel forgets it, so the kernel's cache bounds the table. It is *detached* once
 //! its name leads elsewhere, and then serves only those who still have it open.
+//!
+//! An inode's number is a hash of the entry's id, or of a counter for a file that is not stored yet.
+//!
+//! Metadata is cached for a minute while the mount follows the change feed of its tree, and otherwise for a second.
+//! Entries behind links and in moved directories always get a second. Losing a feed expires everything. A response
+//! is not cached if its request began before the entry's last known change.
 
 use std::collections::{BTreeSet, HashMap};
 use std::hash::{BuildHasherDefault, Hasher};

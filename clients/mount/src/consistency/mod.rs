@@ -1,6 +1,6 @@
 //! Decides when the kernel's cached names, sizes and pages may be used. This module does no I/O.
 //!
-//! `docs/design/mount.md` states the rules. The tests run a model of the kernel against every order of events.
+//! `docs/reference/clients.md` states the rules. The tests run a model of the kernel against every order of events.
 
 mod names;
 mod pages;

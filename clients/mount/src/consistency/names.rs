@@ -3,6 +3,10 @@
 //! A request names an inode, and does not say whether the program reached it through a cached name or through a
 //! working directory. The mount therefore *refuses* the request with `ESTALE`. The kernel then *retries* the system
 //! call once, and looks up every name of its path again. If the retry arrives at the same inode, no name led there.
+//!
+//! The retry accepts whatever its lookups have returned, so the kernel may not cache those names until it ends. The
+//! refusals stop 3 s after the kernel has lost the old name. Threads outside the mount's PID namespace cannot be
+//! told apart, so their calls from inside a renamed directory may get `ESTALE` until then.
 
 use std::collections::VecDeque;
 use std::time::Duration;

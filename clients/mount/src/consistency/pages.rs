@@ -4,6 +4,15 @@
 //! the page, so a concurrent reader gets the zeros. It may also show the size to `fstat` without applying it, and a
 //! mapping of that size gets SIGBUS. While a file has readers, the mount therefore makes an [`Update`] before it
 //! reports a size.
+//!
+//! An update drops the last page of a file that has grown, or all pages of one that was replaced, and then raises
+//! the kernel's size by storing the last byte. No notification lowers a size, so the descriptors of a file that has
+//! shrunk bypass the page cache until the kernel has forgotten the inode. Before Linux 6.6 such a descriptor cannot
+//! be mapped. There, only a write-only append bypasses the cache, and a shrunk file gets its size from a retry.
+//!
+//! Two races remain inside the kernel. A `read` takes a page and then loads the size, so it would get the padding
+//! if it were preempted between the two for a whole update. And `fstat` can show the size of a cached write in the
+//! same mount just before the kernel applies it, so a mapping of that size can get SIGBUS.
 
 use std::ops::Range;
 

@@ -8,6 +8,10 @@
 //!
 //! Readers take no lock and nothing is synced, because an incomplete file fails its checksum. A file's
 //! modification time is that of its last use.
+//!
+//! When the cache is 95 % full, the least recently used files are removed, down to 90 %. Uncached reads wait for
+//! that only if the cache fills up first. The data is plaintext, so a directory that other users can access is
+//! refused.
 
 use std::collections::BinaryHeap;
 use std::fs::{self, DirBuilder, File};

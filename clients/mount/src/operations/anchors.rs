@@ -1,4 +1,9 @@
 //! Sends a request to the directory that an inode stands for, although the API takes paths.
+//!
+//! The server has no index from ids to paths. A request therefore names the id that it expects of the directory, as
+//! an *anchor*, or compares the id in the response. If the id differs, the mount reads the change feed to its end,
+//! and follows the renames to the new path. A rename of a directory by the mount itself waits for the requests in
+//! flight.
 
 use fuser::Errno;
 use hay_common::model::EntryKind;

@@ -1,4 +1,11 @@
 //! Decides when and where the draft of an open file is committed.
+//!
+//! The commit happens in FUSE's `flush`, because errors from `release` reach no program. The kernel's write-back
+//! cache is off, because with it the kernel ignores the size that the server reports.
+//!
+//! An empty file is not committed while `/proc` shows that the process still has it open for writing, as a shell
+//! has after a redirection. This never defers written bytes or an `fsync`. If the process is not the opener, or is
+//! not visible, as in CSI mounts, `release` commits the empty file.
 
 use std::fs;
 use std::path::PathBuf;

@@ -1,4 +1,12 @@
 //! Looks entries up, and decides which version an inode shows.
+//!
+//! The kernel always looks up a name that it creates, which makes `O_EXCL` and `mkdir` exact. Listings and absent
+//! names are not cached, because they could hide a file that another client has just closed. With `--open-ttl`,
+//! listings are cached like other metadata, and absent names for up to a second.
+//!
+//! If another client replaces an open file, its inode is detached, and the next `open` gets a new one through
+//! `ESTALE`. The inode stays if the chunk hashes show that the new version starts with the old one. If the mount's
+//! own append lands in a replacement, the readers keep their version and see the append after it.
 
 use std::sync::Arc;
 

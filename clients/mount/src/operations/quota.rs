@@ -1,4 +1,8 @@
 //! Checks the quota before a `write` succeeds, because many programs ignore the errors of `close`.
+//!
+//! If the quota has 64 MiB to spare, the mount may write that much within a second without asking again. Nothing is
+//! reserved, because a killed mount would keep its reservation. Each first-level directory is checked separately,
+//! because it may be a bucket with its own quota. A quota further down is noticed only by the commit.
 
 use std::collections::HashSet;
 

@@ -1,4 +1,8 @@
 //! Sends the changed bytes of a large draft to a resumable upload, from which the commit takes them.
+//!
+//! A sequential writer streams whole chunks. If the upload expires, the spill file is sent again. That is
+//! impossible for a file that has outgrown the local disk, because its streamed bytes were only in the upload. A
+//! file does so when it exceeds both 64 MiB and a quarter of the space that is still free.
 
 use std::ops::Range;
 

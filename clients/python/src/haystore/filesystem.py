@@ -2,6 +2,20 @@
 
 It derives from the synchronous base class, because the asynchronous one does not survive `fork`.
 Listings are not cached, so every call sees the writes of other clients.
+
+Repeated slashes and `.` segments are ignored. For a path with `..`, `exists` is false, and reads and writes
+raise `InvalidPath`.
+
+- `glob` lists only the directories that can match. Accented letters match both Unicode forms.
+- `cat` of a list or pattern, `pipe` of a dictionary, `get` and `put` transfer small files in batches.
+- `cp` copies on the server.
+- `mv` renames atomically, but merges directories with one rename for each entry. It is refused between
+  tenants or namespaces.
+- `mv` and `rm` take an existing name such as `a*` literally, not as a pattern.
+- `get` warns about each symlink of the mount, and skips it or saves the name of its target as text.
+- A file that is open to read is verified chunk by chunk only while it is read in sequence from its start.
+- A file that is open to append adds each block of about 8 MiB atomically.
+- A transaction commits its files one by one at the end of the block. An exception discards them.
 """
 
 import os

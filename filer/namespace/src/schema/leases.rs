@@ -1,4 +1,4 @@
-//! The rows of locks and of the holders of handles (docs/design/open-files.md).
+//! The rows of locks and of the holders of handles.
 
 use std::ops::Range;
 

@@ -1,5 +1,9 @@
 //! Decides when keys and users are disabled. A run that fails before its imports
 //! should leave the old keys working.
+//!
+//! A pruned key must not gain access meanwhile. It is therefore disabled before the imports if, in the same run,
+//! its user, its tenant, a group of that tenant or `everybody` gains a grant, a membership or a role, or if the
+//! tenant's `links` or a bucket's `policy` changes.
 
 use hay_metadata::s3::SettingKind;
 

@@ -1,4 +1,7 @@
 //! Decides whether each unlisted user and key is disabled or kept.
+//!
+//! A user is listed if it is under `users` or owns a key under `keys`. An existing user counts as created by the
+//! document if all its keys are in the document and no run has recorded them, as after a migration.
 
 use hay_api::{ImportState, Key};
 use hay_metadata::declarations::Item;

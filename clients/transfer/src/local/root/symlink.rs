@@ -1,4 +1,6 @@
 //! Creates and recognises restored symlinks below a [`LocalRoot`].
+//!
+//! A restored symlink is recognised by its time, the start of the year 2000, and no download writes through it.
 
 use hay_common::random::Random;
 

@@ -1,4 +1,11 @@
 //! Keeps the opened version of a file readable. All its holders share one saved set, so it counts only once.
+//!
+//! A handle takes its reference at the open, so that no write has to look for handles. Its bytes count against the
+//! quota from the first renewal that finds the file gone from its path. In a bucket with versioning, the old
+//! version stays anyway, so the handle only names it and holds no reference.
+//!
+//! A client sends the handle's *address* in place of a path. Only lookups and the sources of copies resolve it. For
+//! all other code, the set does not exist.
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::{ContentHash, PrincipalId, TenantId};

@@ -1,4 +1,11 @@
 //! Advisory locks on byte ranges of a file.
+//!
+//! Locks belong to an entry's id, so they follow renames. A request states all ranges of its holder, which makes it
+//! harmless to repeat. An expired lease ends only when another holder needs its range, or after a day, so an outage
+//! costs no lock that was not contended.
+//!
+//! Access is checked by path, and a removed file has none. The filer thus cannot check a caller who claims that the
+//! file of an id was removed. Such locks yield to any holder who names a path at which the file exists.
 
 use hay_common::error::ErrorCode;
 use hay_common::limits::{LOCK_RANGES_MAX, LOCK_TTL};

@@ -1,4 +1,17 @@
-//! Locks, handles and the conditions among the write options (docs/design/open-files.md).
+//! Locks, handles and the conditions among the write options.
+//!
+//! A *lease* is the row that records locks or a handle. Leases are ordinary metadata, so they survive a change of
+//! the leader. A write that names a lease is refused in its own commit if the row is gone, so safety does not
+//! depend on a clock.
+//!
+//! A client that got no response must learn whether its write took effect before it repeats it. A condition on the
+//! ETag cannot protect an append, or a new file that has been deleted again. The reply to a write with the option
+//! `edit` is therefore kept under its idempotency key for seven days. *Settling* the key returns that reply. If
+//! there is none, it stores a refusal, so that a delayed request cannot apply later.
+//!
+//! Renames and deletes normally follow no links. With `edit`, the gateway follows a link above the entry, as a file
+//! system would. A client that resolved links itself would bypass the rules for read-only links and for
+//! administrators.
 
 mod check;
 pub(crate) mod handles;
