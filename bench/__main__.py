@@ -38,7 +38,7 @@ from .runner import STOP_SIGNALS, Runner
 from .servers import postgres_programs
 
 ROOT = Path(__file__).resolve().parent.parent
-PAGE = ROOT / "docs/benchmarks.md"
+PAGE = ROOT / "docs/reference/benchmarks.md"
 README = ROOT / "README.md"
 
 

@@ -1,4 +1,28 @@
-"""The aged table: a store's costs after its live data has been replaced many times, against its first ones."""
+"""The aged table: a store's costs after its live data has been replaced many times, against its first ones.
+
+- The live data is 200 objects of 4 KiB, 64 of 4 MiB and four logs of 20 kB. A quarter of the objects is in an
+  unversioned bucket, where Haystore has the trash on; the peers have no trash. The rest is in a versioned
+  bucket.
+- A round overwrites every object, appends ten lines to each log, and puts and deletes 100 new keys under a
+  queue prefix. A young log is one PUT, and an aged log reaches the same length in 200 writes. Haystore
+  appends, and the peers rewrite the object. One key has passed through the young queue.
+- Haystore expires noncurrent versions and delete markers by a lifecycle rule. The peers cannot shorten their
+  day, so the client deletes their old versions after each round. No system gets an operator's command.
+- Haystore's `--s3-lifecycle-day`, `--gc-grace`, `--changes-retention` and trash period are 4 s. Its idle CPU
+  therefore includes a lifecycle pass every second, instead of every six hours.
+- Both states get the same time to settle: 75 s for Haystore, which looks for due compactions once a minute,
+  and 4 s for the peers. Idle CPU covers the next 8 s. If an old version or a trash item remained, or disk use
+  changed by over 1 MiB, those 8 s are repeated, for up to about 150 s in all.
+- The peers' runs end before they free deleted data. `weed server` has no flag for the interval of its vacuum.
+  MinIO first frees space five minutes after its start, even with a shorter
+  `MINIO_API_DELETE_CLEANUP_INTERVAL`.
+- Disk use is the allocated blocks of the data directory, including metadata logs, preallocated space and
+  Haystore's ballast. Haystore seals a writable volume only when its garbage reaches 30% of a full volume, so
+  that much can remain in each, however little data is live. Open files include sockets.
+- Request CPU is the server's CPU time while four connections send one kind of request, including concurrent
+  background work. Reads run twice, and the second pass counts. Every GET is compared with what was written,
+  and listed keys are counted.
+"""
 
 import os
 import time

@@ -1,4 +1,14 @@
-"""The tables of distance and of edits: each system's own client uploads files through a relay, and downloads them again."""
+"""The tables of distance and of edits: each system's own client uploads files through a relay, and downloads them again.
+
+- The large file is edited, uploaded over its previous version, and downloaded over a copy of that version.
+  The edits accumulate. The small files go to an empty directory. Every download is compared with its source,
+  byte for byte. Only the client's files are locked in the page cache.
+- `hay` has its default settings. rsync runs with `--no-whole-file` against its daemon. rclone gets 64
+  transfers instead of its default of 4, and flags that save round trips. A large file has its default of four
+  concurrent parts.
+- The bytes on the wire are the TCP payload of both directions. The relay adds one round trip for each new
+  connection.
+"""
 
 import os
 import shutil

@@ -1,4 +1,15 @@
-"""The mount rows with added latency: random reads, `find` and `tar`. Each checks its result."""
+"""The mount rows with added latency: random reads, `find` and `tar`. Each checks its result.
+
+- Each slice starts a new mount with an empty cache. Every mount reads the same random offsets. `find` prints
+  the sizes of files that lie 20 in each directory. `tar` extracts modes and times too, and its time runs
+  until the server has all contents.
+- `weed mount` has relays to the filer's HTTP and gRPC ports and, with `-volumeServerAccess=publicUrl`, to the
+  volume server. A slice of any mount fails if fewer bytes cross the relays than it read or wrote.
+- rclone has `--s3-no-check-bucket` and `--s3-no-head`, which save round trips. With the full cache, `close`
+  does not wait for the upload, which starts after 100 ms (`--vfs-write-back`), with up to 64 transfers.
+  rclone stores no modes.
+- The relay does not limit bandwidth, so reading ahead costs less than on a real network.
+"""
 
 import os
 import random

@@ -1,4 +1,8 @@
-"""Writes two versions of the kinds of file that people edit. All but the archive hold a table of orders."""
+"""Writes two versions of the kinds of file that people edit. All but the archive hold a table of orders.
+
+- SQLite and DuckDB write the database and the Parquet file, which has groups of 10,000 rows.
+- The dump has the plain format of `pg_dump`. The archive holds text files of up to 64 KiB.
+"""
 
 import csv
 import io

@@ -1,4 +1,17 @@
-"""The work of the section "features". Each function prepares one job, and the check of its result."""
+"""The work of the section "features". Each function prepares one job, and the check of its result.
+
+- Each row has a new `hay server --s3`, and uses an ordinary key. `mc` uses the same server's S3 API.
+- Uploads and appends send new random bytes to the native API over one connection. Chunks have 8 MiB, and the
+  client gives no hash.
+- The files of `cp`, zip, `tree` and `archive` are the first of the machine's /usr/include, repeated if it has
+  too few.
+- The cold folder's bucket is a second Haystore behind the relay. Promotion is off. rclone downloads the same
+  files, as one object each, through that relay.
+- For first reads, 16 connections read new files of 4 KiB once each. Another tenant wrote those behind the
+  link and in the namespace.
+- Commands write their output to a file. Uploads, downloads and archives are compared with their sources,
+  first reads by a sample, and copies and listings by their names.
+"""
 
 import base64
 import json

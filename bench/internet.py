@@ -1,4 +1,15 @@
-"""The internet table: one tenant's latency while another tenant has many slow transfers."""
+"""The internet table: one tenant's latency while another tenant has many slow transfers.
+
+- The slow clients run in their own process, with 1,460-byte segments, 64 KiB send buffers, and receive
+  buffers for 0.16 s of data. Each moves data ten times a second, and does not retry. The downloads share four
+  files of 32 MiB. Each upload first sends a head start of 1 to 9 MiB at full speed, for at most 20 s.
+- The second tenant sends one request at a time, and each of the four kinds gets a quarter of a phase. If
+  either phase has fewer than 1,000 requests of a kind, the cell compares the maxima. A failed request ranks
+  as the slowest, and does not fail the run. Rates cover the clients that are still connected.
+- Memory is the server's resident size, without the kernel's socket buffers. The peak covers the head starts
+  and the loaded phase. Above its TCP memory threshold (`net.ipv4.tcp_mem`), Linux restricts all sockets,
+  which can delay any request. That row is empty if the benchmark cannot read the threshold.
+"""
 
 import resource
 from contextlib import closing

@@ -1,4 +1,17 @@
-"""The mirror table: changes a source store, and observes the target store and the link between them."""
+"""The mirror table: changes a source store, and observes the target store and the link between them.
+
+- For the lag, about ten writes arrive each second, at random intervals, and the target is polled every 5 ms.
+  A burst has 16 writers, and ends when the target lists every file. A slower source leaves its mirror less to
+  do after the last write. Every file is compared with its source.
+- The changed file is uploaded to the source in full. Appends and writes through a mount are not measured.
+- `hay sync` has `--delete`, and otherwise its default settings.
+- `weed filer.sync` has `-isActivePassive`, and `-b.filerProxy` so that its chunks cross the relay. The 4 KiB
+  files are inline, and are not synced to disk. After the rename, version 4.18 logs a "not found" error for
+  each file, and the target keeps the old names. "Not mirrored" means that the target still differs after 4 s
+  without traffic.
+- `mc mirror` has `--overwrite` and `--remove`, and as many workers as SeaweedFS has. S3 has no rename, so `mc
+  mv` copies and deletes each object.
+"""
 
 import os
 import random

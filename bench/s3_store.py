@@ -1,4 +1,20 @@
-"""A running cluster that is measured through its S3 API. This chooses the client for each kind of request."""
+"""A running cluster that is measured through its S3 API. This chooses the client for each kind of request.
+
+- wrk sends the GETs, and the PUTs under 1 MiB that have several clients. It abandons each connection's last
+  request. A Python client sends the other uploads, and finishes each one. The parts of a multipart upload go
+  to one machine, one after another. Another Python client sends HEAD and DELETE, signed in advance with
+  version 4.
+- An unexpected status fails the row. For the 16 MiB GET, wrk counts the error statuses and the received bytes
+  instead.
+- Each row of uploads over 1 MiB gets new servers, which frees the disk. Only SeaweedFS, which starts slowly,
+  keeps its servers.
+- Ranges start at random offsets of 16 MiB files. HEAD and DELETE use files of 4 KiB. A slice of DELETEs lasts
+  until it has removed all files, which are written before it.
+- Unlike their defaults, SeaweedFS has up to 100 volumes of 1 GiB on each machine, and Garage does not log
+  each request. Telemetry is off. Garage's `data_fsync` and `metadata_fsync` are off, as by default.
+- SeaweedFS's cluster sometimes starts in a busy loop, which slows all systems. The benchmark therefore
+  replaces a new cluster that does not become idle within 10 s.
+"""
 
 import random
 import re

@@ -9,7 +9,7 @@ from .errors import BenchError
 from .internet_results import InternetResult
 from .mirror_results import MirrorResult
 from .results import Results, RowResult, Setup, SideResult, mean_lead
-from .rows import BASELINE, GIB, KIB, MIB, ROWS, SECTIONS
+from .rows import BASELINE, GIB, KIB, MIB, ROCKSDB, ROWS, SECTIONS
 
 _SECTION_OF_ROW = {row.name: row.section for row in ROWS}
 _README_ROWS = {
@@ -68,7 +68,10 @@ def _comparison(row: RowResult, peer: SideResult) -> str:
     own_tail, tail = row.tail(row.sides[0]), row.tail(peer)
     figures = {"cpu": f"CPU {cpu(peer)}", "p99": str(tail), "time": _time(peer)}
     figure = figures.get(row.metric, throughput(row, peer))
-    cell = f"{figure} ({_ratio(row, peer)})"
+    ratio = f"({_ratio(row, peer)})"
+    # The section "server" has the figures of one server on RocksDB, and the page gives each figure once.
+    is_repeated = peer.label == ROCKSDB.label
+    cell = ratio if is_repeated else f"{figure} {ratio}"
     if row.is_behind(peer):
         return f"**{cell}**"
     if (

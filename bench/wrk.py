@@ -1,4 +1,9 @@
-"""Runs wrk with the scripts in lua/, and parses what they print."""
+"""Runs wrk with the scripts in lua/, and parses what they print.
+
+- wrk has one thread. For GETs of 16 MiB or more it has a thread for each connection, because a single thread
+  raises the p99.
+- A GET of 1 MiB or more that a slice cuts off counts in part.
+"""
 
 import json
 import os

@@ -8,7 +8,7 @@ from bench import table
 from bench.errors import BenchError
 from bench.mirror_results import MirrorResult, Sizes
 from bench.results import Results, RowResult, Setup, SideResult, Slice, merge
-from bench.rows import GIB, KIB, MIB, ROWS, Metric
+from bench.rows import GIB, KIB, MIB, ROCKSDB, ROWS, Metric
 
 SETUP = Setup("Some CPU", 2, 8 * GIB, "6.1", "ext4", ["wrk 4.1.0"], 3, 1, 1.0)
 
@@ -80,6 +80,10 @@ class Output(unittest.TestCase):
         )
         self.assertEqual(lines[3], "| Large | 8,000 MiB/s | 2.5 ms | 500 µs |  | **16,000 MiB/s (0.50)** |")
         self.assertIn("Own 1.0, A & B 1.0, C 1.0, wrk 4.1.0.", " ".join(lines))
+
+    def test_the_rocksdb_column_has_only_the_ratio(self) -> None:
+        row = replace(ROW, sides=[OWN, side(ROCKSDB.label, 2000, 4000, 12_000)])
+        self.assertIn("| 500 µs | **(0.50)** |", table.render(Results(SETUP, [row])))
 
     def test_a_slower_peer_with_a_lower_p99_is_marked(self) -> None:
         row = replace(ROW, sides=[OWN, replace(PEER, slices=[timed(1000, 1500)] * 3)])

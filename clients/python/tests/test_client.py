@@ -99,7 +99,7 @@ def test_batch_keeps_order_and_reports_each_file(client, proxy):
 
 def test_each_documented_code_has_an_exception_that_can_be_pickled():
     codes = re.findall(
-        r"^\| `(\w+)` \| (\d{3})[ ,][|\s]", (ROOT / "docs/http-api.md").read_text(), re.MULTILINE
+        r"^\| `(\w+)` \| (\d{3})[ ,][|\s]", (ROOT / "docs/reference/http.md").read_text(), re.MULTILINE
     )
     assert len(codes) > 30
     for code, status in codes:

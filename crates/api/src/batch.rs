@@ -1,4 +1,9 @@
 //! Reading, writing and copying many files in one request.
+//!
+//! - A batch copy is refused with 412 for a link, a second tree, an audited directory of the caller's own tree, data
+//!   that must be read for encryption or an MD5, a file of several chunks whose target is encrypted, files beyond the
+//!   tenant's request rate, or an overloaded filer.
+//! - A batch copy refuses the same headers as a batch write, except `Idempotency-Key`.
 
 use std::collections::BTreeMap;
 

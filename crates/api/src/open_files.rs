@@ -1,4 +1,9 @@
 //! Locks, handles and the other requests of a client that keeps files open.
+//!
+//! - In a rename with the option `edit`, a file without a content type gets that of the replaced file, or else the
+//!   one that its name suggests.
+//! - A version that handles keep counts once against the quota, for all readers. A revocation, or a change to the
+//!   tree's users or members, frees the quota of up to 500 handles at once. The others end when they are not renewed.
 
 use hay_common::encryption::Encryption;
 use schemars::JsonSchema;

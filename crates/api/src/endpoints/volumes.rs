@@ -1,4 +1,11 @@
 //! Volumes, their tiers, their consistency and their losses.
+//!
+//! - Creating volumes returns 412 if the servers lack capacity.
+//! - Sealing returns 412 during creation, and 503 if none of the volume's servers is reachable.
+//! - Compacting returns 412 for a writable volume without garbage, and a move for a volume that is at its
+//!   destination.
+//! - A repair returns 412 for a writable volume or if the server in `without` is alive or unknown, and 503 if no
+//!   source replica or free space remains.
 
 use hay_common::error::ErrorCode::*;
 use hay_common::limits::VOLUMES_PER_CREATE_MAX;
