@@ -11,6 +11,7 @@ image:
   # Defaults to the chart's appVersion.
   tag: ""
   # Such as sha256:0123…. If set, it selects the image, and the tag only names its version.
+  # Change both in an upgrade.
   digest: ""
   pullPolicy: IfNotPresent
   # Names of Secrets.
@@ -41,6 +42,8 @@ internalTls:
   # Alternatively, name a cert-manager issuer, which then creates those Secrets.
   issuer: {name: "", kind: Issuer, group: cert-manager.io}
   # A ConfigMap or Secret with all CAs to trust, such as one from trust-manager. It replaces each Secret's ca.crt.
+  # To replace your CA, list both there, wait until all pods have the file, reissue the certificates, then remove the
+  # old CA.
   trustBundle: {name: "", kind: ConfigMap, key: ca.crt}
   # To move a running cluster to your CA, upgrade with 1 (trust it), then 2 (use its certificates), then 0.
   caMigrationStep: 0
@@ -56,6 +59,7 @@ updateStrategy: RollingUpdate
 serviceAccountName: ""
 priorityClassName: ""
 # Gives all objects and pods the labels app.kubernetes.io/name, instance, version, component and managed-by.
+# Changing this or commonLabels restarts the pods, but changes no selector or claim template.
 recommendedLabels: true
 # Labels of all objects and pods, which override those. `app`, `role`, `mirror` and `driver` are taken.
 commonLabels: {}
@@ -78,12 +82,14 @@ master:
   extraVolumes: []
   extraVolumeMounts: []
   # Complete container specs, which can mount extraVolumes. The init containers run before the chart's.
+  # Give them a securityContext that the namespace admits. A proxy that must outlive the server needs an init
+  # container with `restartPolicy: Always` (Kubernetes 1.29).
   extraContainers: []
   extraInitContainers: []
   podLabels: {}
   podAnnotations: {}
   nodeSelector: {}
-  # Added to the rule of podAntiAffinity.
+  # Added to the rule of podAntiAffinity. Jobs get the nodeAffinity of the pods that run the gateways.
   affinity: {}
   tolerations: []
 
@@ -168,7 +174,8 @@ gateway:
   affinity: {}
   tolerations: []
 
-# The S3 API, behind a Service named s3. It uses the certificate of gateway.tls. Applies to all modes.
+# The S3 API, behind a Service named s3. It uses the certificate of gateway.tls, which must cover that name too.
+# Applies to all modes.
 s3:
   enabled: false
   service: {type: ClusterIP, port: 8333, trafficDistribution: "", annotations: {}}
@@ -348,6 +355,7 @@ encryption:
     # A Secret with the entry `ca.crt`, unless Vault's certificate is publicly trusted.
     caSecret: ""
   # While the key moves, the one that wraps new secrets: local, vault or second-vault. Empty for vault if it is set.
+  # Upgrade once for each step of the move. A second Vault key's flags go into server.extraArgs or gateway.extraArgs.
   source: ""
 
 # Each entry keeps a directory current in another store: see docs/mirror.md. Applies to all modes.
@@ -374,6 +382,7 @@ mirrors: []
 
 postgresql:
   # A Secret with the database's URL. If set, the metadata is in PostgreSQL and filers have no disks.
+  # The chart installs no database. A URL without sslmode needs --insecure-no-tls in the extraArgs of server or filer.
   existingSecret: ""
   urlKey: url
   # Keep the metadata in the distributed mode, for a database such as CockroachDB; see docs/distributed.md.
@@ -393,6 +402,7 @@ ingress:
   annotations: {}
 
 # Routes of the Gateway API, as an alternative to the Ingress.
+# The Gateway must admit routes from this namespace, and have no body limit and no buffering.
 httpRoute:
   enabled: false
   # The Gateways, such as [{name: public, namespace: gateways, sectionName: https}].
@@ -432,6 +442,7 @@ monitoring:
   slowRequest: ""
   traces:
     # The OTLP/HTTP collector for all roles, such as http://collector.monitoring:4318. Empty for no traces.
+    # For credentials, set OTEL_EXPORTER_OTLP_HEADERS in the extraEnv of server, or of every role.
     endpoint: ""
     # The share of the requests without a `traceparent` header that are traced.
     sampleRatio: 0.01

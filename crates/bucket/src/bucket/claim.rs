@@ -1,6 +1,11 @@
 //! The objects in which cold-tier servers claim the bucket, and the writes that depend on a claim.
 //!
 //! The volume server decides who holds a claim. See docs/design/tiers.md.
+//!
+//! A claim cannot reveal a store that was rebuilt from the bucket, or a clone of a machine with its memory. Those need
+//! `--buckets-read-only`, with which reads and local writes work as usual. Moves to the cold tier are then refused,
+//! and deletes of cold objects are retried until a start without the flag. The off-site copy is not written or pruned,
+//! a restore cannot hold its point against pruning, and `hay offsite verify` cannot confirm a saved key.
 
 use bytes::Bytes;
 use futures::FutureExt;

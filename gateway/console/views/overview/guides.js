@@ -50,7 +50,7 @@ export const GUIDES = {
       ['Add a volume server, enlarge the disk or delete files. Writes resume automatically.'],
       ['Deleted files are kept for a grace period. After it, reclaim their space:', 'hay volume compact --all --wait'],
     ],
-    page: 'operations/space.md',
+    page: 'operations/disks.md',
   },
   tiers: {
     title: 'Set up tiers',
@@ -62,7 +62,7 @@ export const GUIDES = {
       ['To move long-idle data to a bucket, also add:', '--cold-url s3://BUCKET/PREFIX'],
       ['Restart the server. A cluster is configured on its volume servers and masters instead.'],
     ],
-    page: 'tiering.md',
+    page: 'operations/tiers.md',
   },
   unreadable: {
     title: 'Recover unreadable data',

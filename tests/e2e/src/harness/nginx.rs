@@ -31,7 +31,7 @@ impl Proxy {
     fn launch(scheme: &'static str, gateways: &[SocketAddr], extra: &str) -> Self {
         let (dir, address) = (tempfile::tempdir().unwrap(), free_address());
         self_signed(dir.path(), "files.example.com");
-        let document = std::fs::read_to_string(root().join("docs/operations/proxy.md")).unwrap();
+        let document = std::fs::read_to_string(root().join("docs/operations/network.md")).unwrap();
         let mut http = document.split_once("```nginx\n").unwrap().1.split_once("```").unwrap().0.to_owned();
         let servers: Vec<String> = gateways.iter().map(|gateway| format!("server {gateway};")).collect();
         for (documented, actual) in [

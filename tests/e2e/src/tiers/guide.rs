@@ -13,7 +13,7 @@ fn block<'a>(page: &'a str, language: &str) -> &'a str {
 
 /// Runs the example under `heading`. Returns its working directory and server.
 fn run_example(heading: &str) -> (tempfile::TempDir, Server) {
-    let page = std::fs::read_to_string(root().join("docs/tiering.md")).unwrap();
+    let page = std::fs::read_to_string(root().join("docs/operations/tiers.md")).unwrap();
     let (_, example) = page.split_once(heading).unwrap();
     assert!(example.contains("`hay server --config tiers.yaml`"), "the page starts the server differently");
     let working_dir = tempfile::tempdir().unwrap();
@@ -54,7 +54,7 @@ fn tiers_guide_erasure_example_works_as_written() {
 
 #[test]
 fn tiers_guide_example_works_as_written() {
-    let (working_dir, server) = run_example("## A first example");
+    let (working_dir, server) = run_example("## Watch data move");
     for directory in ["ssd/volume", "hdd/volume", "archive"] {
         assert!(working_dir.path().join(directory).is_dir(), "{directory} is not in the working directory");
     }
