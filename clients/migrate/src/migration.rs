@@ -1,4 +1,6 @@
 //! One run, from its checks to its report.
+//!
+//! A migration only reads its source, and changes only the versions that it has written.
 
 use hay_http_client::Client;
 use hay_metadata::s3::{Versioning, is_bucket_name};
