@@ -248,7 +248,7 @@ MINIO = "minio server data --address 127.0.0.1:0"
         (".gitkeep", f"env MINIO_ROOT_USER=a/bc MINIO_ROOT_PASSWORD=password {MINIO}", "slash"),
         ("cluster.key", MINIO, "hay server --dir"),
         (".gitkeep", f"{MINIO} --ftp address=127.0.0.1:0", "--ftp"),
-        (".gitkeep", f"env MINIO_KMS_AUTO_ENCRYPTION=on {MINIO}", "encryption.md"),
+        (".gitkeep", f"env MINIO_KMS_AUTO_ENCRYPTION=on {MINIO}", "keys.md"),
         (".gitkeep", f"env MINIO_DEFAULT_BUCKETS=Media {MINIO}", "not a valid bucket name"),
         (".gitkeep", f"env MINIO_DEFAULT_BUCKETS=media:open {MINIO}", "unknown policy"),
         (".gitkeep", f"env HAY_INITIAL_KEYS=app:minioadmin {MINIO}", "weak"),

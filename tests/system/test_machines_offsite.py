@@ -55,7 +55,7 @@ def points(provider):
 
 
 def runbook():
-    page = (ROOT / "docs/operations/offsite.md").read_text()
+    page = (ROOT / "docs/operations/recovery.md").read_text()
     section = page.partition("## Restore a cluster\n")[2].partition("\n#")[0]
     return [line.split(maxsplit=1)[1] for line in section.splitlines() if line.startswith("       hay ")]
 

@@ -1,4 +1,4 @@
-"""`hay failover`. The first tests run the commands of docs/mirror.md and docs/failover.md."""
+"""`hay failover`. The first tests run the commands of docs/operations/mirror.md."""
 
 import itertools
 import json
@@ -109,8 +109,8 @@ def test_the_manual_loses_no_acknowledged_write_unreported(sites, source_is):
     sites.save_profile("paris", manager)
     sites.save_profile("berlin", berlin.new_user("manager"))
     put(paris, "datasets/old")
-    _, mirror = run_manual(sites, "mirror.md", "Set it up")
-    run_manual(sites, "failover.md", "Prepare")
+    _, mirror = run_manual(sites, "operations/mirror.md", "Set it up")
+    run_manual(sites, "operations/mirror.md", "Prepare a failover")
     clerk = berlin.new_user()
     sites.hay("--profile", "berlin", "group", "add", "staff", f"user:{clerk.user}")
 
@@ -120,7 +120,7 @@ def test_the_manual_loses_no_acknowledged_write_unreported(sites, source_is):
         assert not in_berlin
         if source_is == "cut off":
             sites.wire("paris", manager).before[""] = lambda: 500
-        steps, _ = run_manual(sites, "failover.md", "Promote")
+        steps, _ = run_manual(sites, "operations/mirror.md", "Promote")
         wait_for_more(in_berlin)
         if source_is == "cut off":
             step(steps, "source_unavailable")
@@ -132,7 +132,7 @@ def test_the_manual_loses_no_acknowledged_write_unreported(sites, source_is):
         else:
             assert not put(paris, "datasets/late")
         mirror.close()
-        steps, mirror = run_manual(sites, "failover.md", "Return")
+        steps, mirror = run_manual(sites, "operations/mirror.md", "Return")
         wait_for_more(in_paris)
         assert not put(clerk, "datasets/late")
 

@@ -92,8 +92,8 @@ fn refusals_name_the_setting_but_no_secret() {
         ("MINIO_ROOT_USER=ann MINIO_ROOT_PASSWORD=hunter2 minio server /data", "at least 8"),
         ("MINIO_ROOT_PASSWORD_FILE=hunter2 minio server /data", "does not exist"),
         ("MINIO_CONFIG_ENV_FILE=/missing minio server /data", "does not exist"),
-        ("MINIO_KMS_SECRET_KEY=name:hunter2 minio server /data", "encryption.md"),
-        ("MINIO_KMS_SECRET_KEY_FILE=kms_master_key minio server /data", "encryption.md"),
+        ("MINIO_KMS_SECRET_KEY=name:hunter2 minio server /data", "keys.md"),
+        ("MINIO_KMS_SECRET_KEY_FILE=kms_master_key minio server /data", "keys.md"),
         ("MINIO_API_ROOT_ACCESS=off minio server /data", "hay key disable"),
         ("MINIO_NOTIFY_KAFKA_ENABLE_ONE=on minio server /data", "hay webhook"),
     ] {

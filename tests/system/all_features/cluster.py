@@ -93,7 +93,7 @@ class Cluster(Server):
         self.group.run("offsite", [hay_binary(), *words], environment=self._offsite)
 
     def restore(self) -> None:
-        """Follows "Restore separate roles" in docs/operations/offsite.md."""
+        """Follows "Restore separate roles" in docs/operations/recovery.md."""
         first, *others = names("filer")
         self.run_offsite(f"restore --dir {first} --take-over")
         self._start_again([*names("master"), *names("volume-server"), *names("gateway"), first])

@@ -16,7 +16,7 @@ export const GUIDES = {
       ['To take a backup now, run:', 'hay filer backup --into-volumes'],
       ['Keep copies of `cluster.key` and of any master key on another machine.'],
     ],
-    page: 'operations/backup-and-restore.md',
+    page: 'operations/backup.md',
   },
   overdue: {
     title: 'Catch up on backups',
@@ -24,7 +24,7 @@ export const GUIDES = {
       ['Take a backup now. If it fails, the error gives the cause.', 'hay filer backup --into-volumes'],
       ['Check that it is listed.', 'hay filer backup --list'],
     ],
-    page: 'operations/backup-and-restore.md',
+    page: 'operations/backup.md',
   },
   offsite: {
     title: 'Check the off-site copy',
@@ -33,7 +33,7 @@ export const GUIDES = {
       ['Check that every filer can reach the bucket and has its credentials. Filers retry automatically.'],
       ['Follow the jobs `offsite-shipping` and `offsite-fetch`.', 'hay job list'],
     ],
-    page: 'operations/offsite.md',
+    page: 'operations/backup.md',
   },
   quorum: {
     title: 'Restore service',
@@ -42,7 +42,7 @@ export const GUIDES = {
       ['Start them, or restore the network between them. Each group needs a majority of its members.'],
       ['If a majority is permanently lost, follow the disaster recovery guide.'],
     ],
-    page: 'operations/masters-and-filers.md',
+    page: 'operations/troubleshooting.md',
   },
   space: {
     title: 'Free disk space',
@@ -71,7 +71,7 @@ export const GUIDES = {
       ['List the files that are affected.', 'hay lost --all'],
       ['If the data will not return, give it up. Then upload those files again.', 'hay volume abandon ID'],
     ],
-    page: 'operations/troubleshooting.md',
+    page: 'operations/recovery.md',
   },
 };
 

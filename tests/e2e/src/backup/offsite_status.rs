@@ -42,7 +42,7 @@ fn status_and_metrics_show_an_absent_a_current_and_an_overdue_copy() {
     let saved_key = temp.path().join("saved.key");
     std::fs::copy(server.dir().join("cluster.key"), &saved_key).unwrap();
     run(&server, "offsite wait").ok();
-    let mut steps = Runbook::read("docs/operations/offsite.md", "Save the key");
+    let mut steps = Runbook::read("docs/operations/backup.md", "Save the key");
     let values = [("s3://backup/hay", &*url), ("saved.key", saved_key.to_str().unwrap())];
     run(&server, &steps.next("hay offsite verify", &values).join(" ")).ok();
     steps.assert_finished();

@@ -33,7 +33,7 @@ async fn restore_files(live: Endpoint, masters: &str, key: &Path) {
     let key = key.to_str().unwrap();
     run(&["filer", "find-backup", "--masters", masters, "--cluster-key", key, "--to", &path("backup")]).ok();
 
-    let mut runbook = Runbook::read("docs/operations/backup-and-restore.md", "Restore individual files");
+    let mut runbook = Runbook::read("docs/operations/recovery.md", "Restore individual files");
     let http = free_address().to_string();
     let restored_url = format!("http://{http}");
     let values: [(&str, &str); 6] = [

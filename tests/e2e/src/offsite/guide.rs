@@ -12,7 +12,7 @@ use hay_common::date::rfc3339;
 use hay_common::limits::CHUNK_BYTES_MAX;
 use serde_json::Value;
 
-use super::{GUIDE, Procedure, Site, now, wait_fetched};
+use super::{BACKUP_PAGE, Procedure, Site, now, wait_fetched};
 use crate::harness::{
     Cluster, Endpoint, Pattern, Topology, encode_path, etag_of, eventually_async, free_address, hay,
     is_soak_run, measurement_permit, root, s3_send, seed, sha256_hex, wait_for_progress,
@@ -31,7 +31,7 @@ fn between<'a>(text: &'a str, start: &str, end: &str) -> &'a str {
 
 /// The guide's code block in this language, adapted to the test's MinIO.
 fn block(language: &str, minio: &Minio) -> String {
-    let page = std::fs::read_to_string(root().join(GUIDE)).unwrap();
+    let page = std::fs::read_to_string(root().join(BACKUP_PAGE)).unwrap();
     let block = between(&page, &format!("```{language}\n"), "```");
     block.replace("backup", Minio::BUCKET).replace("https://minio.example.com", &minio.endpoint())
 }
@@ -292,7 +292,7 @@ async fn interop_offsite_guide_rebuilds_a_lost_cluster() {
     let admin = Admin(cluster.endpoint(0));
     let mut tenants = Tenants::create(&admin, &s3, seed).await;
     let (listings, audit) = (tenants.listings(), run(&admin, "audit verify --tenant acme"));
-    let mut steps = Procedure::read(&site, &admin, "Turn it on");
+    let mut steps = Procedure::read_backup_page(&site, &admin, "Turn it on");
     steps.wait("hay offsite status");
     steps.finish();
 
@@ -356,7 +356,7 @@ async fn interop_offsite_guide_rebuilds_a_lost_cluster() {
     assert!(!old_objects.is_empty() && old_objects.is_subset(&objects(&minio)), "old objects have changed");
 
     site.variables = variables(&minio, &[Minio::ACCESS_KEY, Minio::SECRET_KEY]);
-    let mut steps = Procedure::read(&site, &admin, "Verify and prune");
+    let mut steps = Procedure::read_backup_page(&site, &admin, "Verify and prune");
     steps.run("hay offsite verify", &[]);
     steps.run("hay offsite prune", &[("30d", "0s")]);
     steps.finish();

@@ -160,7 +160,7 @@ async fn offsite_restores_a_standby_from_gcs() {
     let mut files = put_files(&admin, "early").await;
     site.wait_point(&admin);
     let values = [("/srv/standby", &*site.dirs.path_text("standby"))];
-    let mut steps = Procedure::read(&site, &admin, "Keep a standby");
+    let mut steps = Procedure::read_backup_page(&site, &admin, "Keep a standby");
     let follow = steps.next("hay offsite follow", &values);
     site.hay(follow.iter().map(String::as_str).chain(["--once"]), &[]).ok();
     files.extend(put_files(&admin, "late").await);

@@ -13,7 +13,8 @@ use crate::harness::{CommandOutput, Environment, Runbook, Server, StartOptions, 
 use crate::tiers::admin::Admin;
 use crate::tiers::store::TierDirs;
 
-const GUIDE: &str = "docs/operations/offsite.md";
+const BACKUP_PAGE: &str = "docs/operations/backup.md";
+const RECOVERY_PAGE: &str = "docs/operations/recovery.md";
 
 /// The current time. Such strings sort like the times.
 fn now() -> String {
@@ -111,7 +112,7 @@ fn wait_fetched(admin: &Admin) {
     });
 }
 
-/// A section of the guide, whose commands get the site's bucket and key.
+/// A section of the manual, whose commands get the site's bucket and key.
 struct Procedure<'a> {
     site: &'a Site,
     admin: &'a Admin,
@@ -120,7 +121,11 @@ struct Procedure<'a> {
 
 impl<'a> Procedure<'a> {
     fn read(site: &'a Site, admin: &'a Admin, heading: &str) -> Self {
-        Self { site, admin, runbook: Runbook::read(GUIDE, heading) }
+        Self { site, admin, runbook: Runbook::read(RECOVERY_PAGE, heading) }
+    }
+
+    fn read_backup_page(site: &'a Site, admin: &'a Admin, heading: &str) -> Self {
+        Self { site, admin, runbook: Runbook::read(BACKUP_PAGE, heading) }
     }
 
     /// See [`Runbook::next`].

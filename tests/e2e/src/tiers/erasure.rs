@@ -163,7 +163,7 @@ async fn tiers_erasure_procedure_leaves_no_byte_of_a_tenant() {
         );
     }
 
-    let mut runbook = Runbook::read("docs/operations/erase-a-tenant.md", "Erase a tenant");
+    let mut runbook = Runbook::read("docs/operations/administration.md", "Erase a tenant");
     let follow = |args: &[String]| admin.run(&args.iter().map(String::as_str).collect::<Vec<_>>());
     follow(&runbook.next("hay tenant delete", &[("acme", "premium")]));
     follow(&runbook.next("hay filer backup", &[("ID", &backup)]));
