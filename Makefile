@@ -65,7 +65,7 @@ image-minio: ## Build the variant of the image that replaces MinIO's
 publish: ## Push the images and the Helm chart, and write all packages to target/publish: make publish REGISTRY=HOST/PATH
 	@sh scripts/publish.sh
 
-book: ## Build the manual in target/book and check its links
+book: $(if $(HAY_BINARY),,build-quick) ## Build the manual with its generated reference in target/book, and check its links
 	@sh scripts/book.sh
 
 check: ## Test and lint one crate with few seeds: make check P=filer [T=FILTER]
@@ -156,7 +156,6 @@ lint-scripts: setup-tests
 	.cache/python/bin/mypy --strict --no-error-summary --cache-dir target/mypy --exclude release_check/tests bench scripts
 	.cache/python/bin/mypy --strict --no-error-summary --cache-dir target/mypy \
 		--config-file clients/python/pyproject.toml clients/python/src examples/multi-tenant-service
-	.cache/python/bin/python -B scripts/http_reference.py --check
 
 lint-console: ## Run Prettier, ESLint and the TypeScript checker on the web console
 	@sh scripts/setup-interop.sh console

@@ -7,8 +7,8 @@ use super::markdown::{self, code_block, sentences, table};
 use crate::syntax::is_server;
 
 const INTRODUCTION: &str = "\
-This page has the text of `hay COMMAND --help` for every command. The [guide](../cli.md) shows common tasks, and the
-flags of the servers are under [Settings](settings.md).";
+This page has the text of `hay COMMAND --help` for every command. The [guide](../guides/files.md) shows common tasks,
+and the flags of the servers are under [Settings](settings.md).";
 
 pub fn blocks(program: &Command) -> Vec<String> {
     let mut blocks = vec!["# Commands".to_owned(), INTRODUCTION.to_owned(), index(program, &[])];

@@ -14,16 +14,14 @@ use hay_command::{CommandError, Exit};
 
 use super::{Cli, with_tidy_help};
 
-/// Run from the root of the repository.
-const REGENERATE: &str = "hay reference-pages docs/reference";
+const NOTICE: &str = "<!-- Generated from the help texts by `make book`. Do not edit. -->";
 
 /// Each page's file name and text.
 fn pages() -> [(&'static str, String); 2] {
     let mut program = with_tidy_help(Cli::command());
     program.build();
-    let notice = format!("<!-- Generated from the help texts by `{REGENERATE}`. Do not edit. -->");
     [("commands.md", commands::blocks(&program)), ("settings.md", settings::blocks(&program))]
-        .map(|(name, blocks)| (name, format!("{}\n\n{notice}\n", blocks.join("\n\n"))))
+        .map(|(name, blocks)| (name, format!("{}\n\n{NOTICE}\n", blocks.join("\n\n"))))
 }
 
 pub fn write_pages(dir: &Path) -> Result<Exit, CommandError> {
@@ -33,18 +31,4 @@ pub fn write_pages(dir: &Path) -> Result<Exit, CommandError> {
         written.map_err(|error| CommandError::local(format!("cannot write {}: {error}", path.display())))?;
     }
     Ok(Exit::Ok)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn committed_pages_are_current() {
-        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference");
-        for (name, text) in pages() {
-            let is_current = std::fs::read_to_string(dir.join(name)).is_ok_and(|committed| committed == text);
-            assert!(is_current, "docs/reference/{name} is out of date: run `{REGENERATE}`");
-        }
-    }
 }
