@@ -1,5 +1,18 @@
 #!/bin/sh
-# Builds the container image. docs/install.md describes the options.
+# Builds the container image, with CONTAINER_ENGINE or else the first of podman, buildah and docker that it finds.
+#
+#   --variant minio       the replacement for MinIO's image, which adds curl and runs as root
+#   --binary FILE         packages a stripped copy of FILE instead of compiling; the notices need Rust and Python 3
+#   --architecture NAME   that of --binary; another one than the machine's needs the package qemu-user-static
+#   --base IMAGE          another Debian base image, which also loses apt, Perl and the TLS libraries
+#   --base debootstrap    builds the base from apt's mirrors, so that --binary needs no registry. This needs root,
+#                         debootstrap, buildah and runc. The image stays in the build cache, so export it with
+#                         --archive. Delete debian-12*.tar there to get newer packages.
+#   --tag NAME            the default is haystore, or haystore-minio
+#   --archive FILE        also writes the image to FILE, for `podman load`, `docker load` or `ctr images import`
+#   --size-max MB         fails if the image is larger; the default is 150, or 175 for minio, and 50 more for ARM64
+#
+# The Containerfile also works without this script. Its arguments are BUILDER, BASE and VARIANT.
 set -eu
 umask 022
 source=$(cd "$(dirname "$0")/.." && pwd)

@@ -1,6 +1,14 @@
 #!/bin/sh
 # Builds all files of a release into target/publish, and then pushes its images and its Helm chart to $REGISTRY.
-# Called by `make publish`. docs/install.md describes the variables.
+# Called by `make publish`. It pushes the chart last, overwrites the version's tags, and sets no tag `latest`.
+# It refuses uncommitted changes, a binary of another commit, and a chart or Python package of another version.
+#
+#   REGISTRY           a host, with an optional port and path. Only localhost and 127.0.0.1 may lack TLS; log in to
+#                      those with buildah's --tls-verify=false and Helm's --plain-http.
+#   HAY_BINARY         the amd64 binary; by default the release check's for this commit, or else a new build with PGO
+#   HAY_ARM64_BINARY   the ARM64 binary; by default it is cross-built
+#   ARCHITECTURES      amd64 or arm64, to publish only that one
+#   BASE               the images' base, as for `image.sh --base`
 set -eu
 umask 022
 cd "$(dirname "$0")/.."

@@ -4,6 +4,8 @@
 #   rocksdb.sh link      links .cache/rocksdb to the directory of the static library
 #   rocksdb.sh static    also compiles that library, unless it exists
 #   rocksdb.sh conda     installs conda-forge's shared library and prints its prefix, or prints nothing
+#
+# To reuse the static library in `cargo install`, set ROCKSDB_LIB_DIR=$PWD/.cache/rocksdb and ROCKSDB_STATIC=1.
 set -eu
 cd "$(dirname "$0")/.."
 . scripts/common.sh

@@ -2,6 +2,17 @@
 
 These tests need root. The file's name keeps them out of `make test-all`; `make test-faults` runs them.
 A test's id names the form of its cluster, `roles` or `server`, and has neither word elsewhere.
+
+The machines are network namespaces without a link to the real network. Each test applies one fault of
+machines/faults.py. S3 clients meanwhile write and read, never retry, and use only gateways that are ready.
+
+- Within 60 s, with the fault still present, both sound gateways must serve every kind of request, and the
+  third must serve or leave the balancer. The status must name the machine and the cause.
+- Afterwards, every acknowledged file must be listed and intact, and the history of each shared key must be
+  linearizable. A write that failed or timed out may take effect at any later time, or never.
+
+The run prints each fault's longest stall: the time in which no request of one kind succeeded. Large requests
+start once a second, so about 1 s means no interruption. target/faults/FORM keeps the logs and stalls.json.
 """
 
 import os

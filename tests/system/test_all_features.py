@@ -1,4 +1,18 @@
-"""One long run with all features at once, under kills, and then the loss and restore of the site."""
+"""One long run with all features at once, under kills, and then the loss and restore of the site.
+
+    HAY_SECONDS=180 HAY_BINARY=target/hay .cache/python/bin/pytest -s tests/system/test_all_features.py
+
+1. Clients use the native API, S3 and two mounts. A model records what the acknowledged requests have stored.
+   An interrupted request may leave the old or the new state, and no call to a mount may fail.
+2. Each round kills the leading master, the leading filer, a volume server, a gateway, the mirror and the
+   whole cluster, in a random order. Writes must continue while one process is down.
+3. Both APIs, the mounts, the snapshots, the trash and the mirror must match the model. Each feature must
+   have been used: for example, volumes were coded, and reads were reconstructed from shards.
+4. The cluster's directories are deleted, and restored from the off-site copy. The mirror must stop with
+   `source_restored`, and keep the file that never reached the bucket.
+
+The servers' logs stay in target/all-features.
+"""
 
 import os
 import random

@@ -1,4 +1,4 @@
-"""Runs the commands of docs/tutorial.md in one shell, with MinIO as the provider of the off-site bucket."""
+"""Runs the commands of docs/tutorial.md in one shell."""
 
 import os
 import re
@@ -7,8 +7,6 @@ import subprocess
 from contextlib import suppress
 
 import pytest
-from bench.processes import Group
-from bench.servers import minio_s3
 
 from machines.network import Loopback
 from servers import ROOT, hay_binary
@@ -17,25 +15,13 @@ from servers import ROOT, hay_binary
 REFUSED = re.compile(r"^(.*?) +# refused$", re.MULTILINE)
 
 
-@pytest.fixture
-def minio(tmp_path):
-    group = Group(tmp_path / "minio")
-    try:
-        yield minio_s3(group, ROOT / ".cache/minio/bin/minio")
-    finally:
-        group.remove()
-
-
-def script(replacements):
+def script(network):
     page = (ROOT / "docs/tutorial.md").read_text()
     installation, *blocks = re.findall(r"^```sh\n(.*?)^```$", page, re.DOTALL | re.MULTILINE)
     # The binary under test takes the place of this step.
-    assert installation.startswith("make install")
+    assert installation.startswith("make run")
     text = REFUSED.sub(r"if \1; then exit 1; fi", "".join(blocks))
-    for placeholder, value in replacements.items():
-        assert placeholder in text
-        text = text.replace(placeholder, value)
-    return text
+    return text.replace("127.0.0.", network)
 
 
 def run(commands, home):
@@ -71,20 +57,13 @@ def run(commands, home):
 
 
 @pytest.mark.interop
-def test_the_tutorial_works_as_written(minio, tmp_path):
+def test_the_tutorial_works_as_written(tmp_path):
     first_address, _ = Loopback().attach()
-    key_id, secret = minio.s3_key
-    replacements = {
-        # This comes first, because it must not change MinIO's address.
-        "127.0.0.": first_address.removesuffix("1"),
-        "https://YOUR_PROVIDER": f"http://{minio.address}",
-        "YOUR_BUCKET": minio.prefix.removeprefix("/"),
-        "YOUR_KEY_ID": key_id,
-        "YOUR_SECRET": secret,
-    }
-    output = run(script(replacements), tmp_path)
+    output = run(script(first_address.removesuffix("1")), tmp_path)
 
     assert output.count("Hello, Haystore\n") == 2
+    assert "Sent over HTTP\n" in output
+    assert output.count("It was a good year.\n") == 2
     assert "AccessDenied" in output
     assert "Order 1: two bales\nOrder 2: one needle\n" in output
     assert re.search(r" \d+ order-2\.txt$", output, re.MULTILINE), "the first machine lacks the second order"

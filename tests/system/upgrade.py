@@ -1,4 +1,12 @@
-"""Follows docs/operations/upgrades.md from the previous release. Only `make test-upgrade` runs this file."""
+"""Follows docs/operations/upgrades.md from the previous release. Only `make test-upgrade` runs this file.
+
+1. While clients use the old cluster, one process of each role starts with the new release. It must wait and
+   change nothing, and then run with the old release again. No request may fail.
+2. The cluster is stopped and started with the new release. Processes left on the old one must serve nothing.
+3. Every acknowledged file is read back, and `hay fsck --cluster` must pass.
+
+The logs stay in target/upgrade and target/faults/server/upgrade.
+"""
 
 import itertools
 import json

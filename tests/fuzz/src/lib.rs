@@ -1,4 +1,4 @@
-//! The targets of `make fuzz` (docs/testing.md).
+//! The targets of `make fuzz`.
 //!
 //! Each has two functions. `seeds` returns valid inputs. `check` panics if a property does not hold for an
 //! input, and returns whether the parser accepted it.

@@ -140,7 +140,7 @@ fn rules_alerts_refer_to_existing_metrics_and_sections() {
 
 #[test]
 fn rules_documented_tests_exist() {
-    let text = read(Path::new("docs/testing.md"));
+    let text = read(Path::new("CONTRIBUTING.md"));
     let sources: String = super::sources().into_iter().map(|source| source.text).collect();
     let mut missing = Vec::new();
     let mut documented_tests = 0;
@@ -164,6 +164,6 @@ fn rules_documented_tests_exist() {
             }
         }
     }
-    assert!(documented_tests > 5, "docs/testing.md names too few tests");
-    assert_none(missing, "tests that docs/testing.md names but that do not exist");
+    assert!(documented_tests > 5, "CONTRIBUTING.md names too few tests");
+    assert_none(missing, "tests that CONTRIBUTING.md names but that do not exist");
 }
