@@ -3,7 +3,7 @@
 
 ARG BUILDER=docker.io/library/rust:1.100-bookworm
 ARG BASE=docker.io/library/debian:12-slim
-# `standard`, or `minio` for the drop-in mode (docs/minio.md).
+# `standard`, or `minio` for the drop-in mode (docs/guides/from-minio.md).
 ARG VARIANT=standard
 
 FROM ${BASE} AS base

@@ -31,7 +31,7 @@ Workload = Literal["random", "find", "untar"]
 # The state of the store during a row. The first three lock the files in the page cache.
 # In a "cached" row, a mount has also read them before.
 Condition = Literal["warm", "cached", "busy", "restarted", "limited"]
-# The parts of docs/benchmarks.md. Each is rewritten when all of its rows have been measured.
+# The parts of docs/reference/benchmarks.md. Each is rewritten when all of its rows have been measured.
 SECTIONS = (
     "s3",
     "features",

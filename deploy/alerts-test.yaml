@@ -71,7 +71,7 @@ tests:
           - exp_labels: {namespace: a, group: master}
             exp_annotations:
               summary: 2 voting members of the master group are not running
-              read: docs/operations/masters-and-filers.md#replace-a-member
+              read: docs/operations/troubleshooting.md#replace-a-member
 
   - name: A whole cluster disappears, beside a healthy one
     interval: 1m

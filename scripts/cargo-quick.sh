@@ -3,7 +3,7 @@
 #
 #   scripts/cargo-quick.sh test -p hay-needle --lib
 #
-# docs/design/build.md explains the settings.
+# CONTRIBUTING.md explains the settings.
 set -eu
 cd "$(dirname "$0")/.."
 . scripts/common.sh

@@ -1,4 +1,4 @@
-//! `hay migrate` (docs/migration.md). The work is done by `hay-migrate`.
+//! `hay migrate` (docs/guides/from-minio.md). The work is done by `hay-migrate`.
 
 use std::io::IsTerminal;
 use std::num::NonZeroUsize;
@@ -40,7 +40,7 @@ Examples:
 Administrators only. The source's key comes from HAY_SOURCE_ACCESS_KEY_ID and HAY_SOURCE_SECRET_ACCESS_KEY, or from
 --source-key-file. The source is only read, and can stay in use until --finish. If a run is interrupted, run it
 again. The exit code is 6 if anything failed, is left out or is unverified, or if --finish did not finish.
-See docs/migration.md.")]
+See docs/guides/from-minio.md.")]
 pub struct MigrateArgs {
     /// URL of the old store's S3 API
     source: String,

@@ -1,5 +1,5 @@
 # A cluster of three machines, as containers on one host: docker compose -f cluster.yaml up -d
-# It survives the loss of any one container, but not of the host. docs/install.md is the guide.
+# It survives the loss of any one container, but not of the host. docs/guides/install.md is the guide.
 name: haystore-cluster
 
 x-container: &container

@@ -1,4 +1,4 @@
-# One server, with the buckets and keys of store.yaml. docs/apply.md is the guide.
+# One server, with the buckets and keys of store.yaml. docs/guides/apply.md is the guide.
 name: haystore
 
 services:

@@ -1,5 +1,5 @@
 //! Divides background work into partitions, which the filers of a distributed database lease
-//! (docs/design/distributed.md). With the other backends, the leader holds all of them.
+//! (docs/design/partitioning.md). With the other backends, the leader holds all of them.
 //!
 //! In the distributed mode, most of the leader's own jobs rely on sharing a process: for example, the collector
 //! lengthens its grace period when `log-time` sees a clock jump. Webhooks stay there because each change of filer

@@ -1,1 +1,1 @@
-"""Runs the checks that precede a release, in units that later runs continue. See docs/testing.md."""
+"""Runs the checks that precede a release, in units that later runs continue. See CONTRIBUTING.md."""

@@ -1,4 +1,4 @@
-//! What the file system shows about whether a directory is a copy. The buckets decide the rest (docs/design/tiers.md).
+//! What the file system shows about whether a directory is a copy. The buckets decide the rest (docs/design/volumes.md).
 
 use std::fs;
 use std::io;

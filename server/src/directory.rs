@@ -73,7 +73,7 @@ pub enum DirectoryError {
     /// The directory belongs to MinIO.
     #[error(
         "{} holds MinIO's files, which Haystore cannot read; start on an empty directory, and copy the data from the \
-         running MinIO with `hay migrate`, as docs/migration.md describes (nothing was changed)", .0.display()
+         running MinIO with `hay migrate`, as docs/guides/from-minio.md describes (nothing was changed)", .0.display()
     )]
     Minio(PathBuf),
     /// The directory holds metadata that no server can use yet.

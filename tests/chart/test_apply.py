@@ -1,4 +1,4 @@
-"""The examples of docs/apply.md: the chart's Job and the Compose file."""
+"""The examples of docs/guides/apply.md: the chart's Job and the Compose file."""
 
 import base64
 import json

@@ -1,4 +1,4 @@
-"""The chart's Job for `hay apply`, with the document of docs/apply.md."""
+"""The chart's Job for `hay apply`, with the document of docs/guides/apply.md."""
 
 import json
 import secrets

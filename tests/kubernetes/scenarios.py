@@ -90,7 +90,7 @@ def upgrade(context: Context) -> None:
 
 
 def rotate_key(context: Context) -> None:
-    """Follows docs/operations/key-rotation.md. The first administrator's token ends with the old key."""
+    """Follows docs/operations/keys.md. The first administrator's token ends with the old key."""
     release = context.release
     old_client = Client(release.endpoint(), keep_alive=False)
     for step in ("add", "activate", "retire"):

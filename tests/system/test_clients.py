@@ -1,4 +1,4 @@
-"""Real clients do real work, over HTTP and HTTPS. docs/s3.md shows the same settings."""
+"""Real clients do real work, over HTTP and HTTPS. docs/guides/s3.md shows the same settings."""
 
 import filecmp
 import hashlib

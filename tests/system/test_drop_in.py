@@ -1,4 +1,4 @@
-"""The drop-in mode for MinIO: the start, the root credentials and the image's scripts (docs/minio.md)."""
+"""The drop-in mode for MinIO: the start, the root credentials and the image's scripts (docs/guides/from-minio.md)."""
 
 import os
 import re

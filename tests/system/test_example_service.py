@@ -1,4 +1,4 @@
-"""The example of docs/multi-tenant-service.md, set up as the guide says and used in Chromium."""
+"""The example of docs/guides/multi-tenant-service.md, set up as the guide says and used in Chromium."""
 
 import json
 import os

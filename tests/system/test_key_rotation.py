@@ -1,4 +1,4 @@
-"""Follows docs/operations/key-rotation.md."""
+"""Follows docs/operations/keys.md."""
 
 import json
 import os

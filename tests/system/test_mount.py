@@ -1,4 +1,4 @@
-"""What docs/reference/mount.md promises of a healthy mount."""
+"""What docs/reference/clients.md promises of a healthy mount."""
 
 import mmap
 import os

@@ -14,7 +14,7 @@ from servers import ROOT
 
 pytestmark = pytest.mark.interop
 
-# The cases of pjdfstest that may fail, by the row of docs/reference/mount.md that says why.
+# The cases of pjdfstest that may fail, by the row of docs/reference/clients.md that says why.
 UNSUPPORTED = {
     "Hard links, devices, named pipes, sockets": (
         r"^(link|mkfifo|mknod)::|::(fifo|block|char|socket)$|^open::(socket_error|fifo_nonblock_wronly)"

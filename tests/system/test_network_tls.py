@@ -1,4 +1,4 @@
-"""Secrets stay off plain HTTP on the network, and --https needs only the cluster key (docs/https.md)."""
+"""Secrets stay off plain HTTP on the network, and --https needs only the cluster key (docs/operations/network.md)."""
 
 import os
 import shutil

@@ -1,4 +1,4 @@
-"""The locks, handles, write checks and write options of docs/http-open-files.md."""
+"""The locks, handles, write checks and write options of docs/reference/http.md."""
 
 import os
 

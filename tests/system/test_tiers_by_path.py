@@ -1,4 +1,4 @@
-"""`hay tier show` and `promote` for a directory, counted in requests to the bucket (docs/tiering.md)."""
+"""`hay tier show` and `promote` for a directory, counted in requests to the bucket (docs/operations/tiers.md)."""
 
 import json
 import os

@@ -27,7 +27,7 @@ Examples:
 
 The directory must exist. The nearest directory with a policy applies, and a policy follows its directory
 when it is renamed. Existing files are unchanged; upload them again to rechunk them. Administrators only.
-See docs/uploads.md for the costs.")]
+See docs/guides/uploads.md for the costs.")]
     Set {
         /// Directory, or / for the entire tree
         path: String,

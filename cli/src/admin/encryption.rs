@@ -34,7 +34,7 @@ The nearest directory with a policy applies. A policy follows its directory when
 that encrypts also stays at its path until you remove it. Existing files are unchanged until
 `hay encryption apply`. Files that are moved in are encrypted in the background.
 Requires a gateway with a master key (`hay gateway --master-key-file`). Administrators only. See
-docs/encryption.md for what each mode protects against.")]
+docs/operations/keys.md for what each mode protects against.")]
     Set {
         /// Directory, or / for the entire tree
         path: String,
@@ -85,7 +85,7 @@ Exits with 1 if the gateway cannot use one of the keys. Administrators only.")]
 Examples:
   hay encryption rotate
 
-First give every gateway the new key; docs/encryption.md has the steps, also for moving to or from Vault.
+First give every gateway the new key; docs/operations/keys.md has the steps, also for moving to or from Vault.
 Rotation rewrites no files and does not interrupt reads or writes. If it is interrupted, run it again. Once
 `hay encryption status` shows no secrets under the old key, only earlier backups need that key.
 Administrators only.")]

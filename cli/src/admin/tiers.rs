@@ -27,7 +27,7 @@ Examples:
 
 Promoted copies are part of the hot tier's use, and their reads count as hot. Counters run from each
 server's start. The savings compare with keeping all replicas in the hot tier.
-Administrators only. See docs/tiering.md for the settings.")]
+Administrators only. See docs/operations/tiers.md for the settings.")]
     Status,
     /// Show the tiers that a read of a file or directory would touch now
     #[command(after_help = "\
@@ -70,7 +70,7 @@ This changes nothing. `hay job list` shows the moves that have already started."
 }
 
 const TIERING_OFF: &str = "Tiering is off: nothing moves between tiers automatically.\n\
-                           To turn it on, configure storage.tiers; see docs/tiering.md.";
+                           To turn it on, configure storage.tiers; see docs/operations/tiers.md.";
 
 /// The output of `hay tier plan`.
 #[derive(serde::Serialize)]

@@ -34,7 +34,7 @@ Examples:
   hay webhook target set indexer --batch 100
   hay webhook target set indexer --new-secret
 
-A new target needs a URL, and --tenant or --all-tenants. See docs/events.md.")]
+A new target needs a URL, and --tenant or --all-tenants. See docs/guides/webhooks.md.")]
     Set(TargetArgs),
     /// List the targets and the state of their delivery
     #[command(after_help = "Example:\n  hay webhook target list")]

@@ -348,7 +348,7 @@ A needle is the stored form of a small file or of one chunk of a large file. It 
 (the first half of the content's SHA-256) and a random cookie. --extract writes the stored bytes: the
 content itself for codec 0, or input for `zstd -d` for codec 1. Codec 255 is a stub, which locates a
 needle in the cold tier's bucket. Needles are written and synced in batches. A tombstone deletes a needle,
-whose bytes remain as garbage until compaction. See docs/formats/volume.md for the format.
+whose bytes remain as garbage until compaction. See docs/formats/volumes.md for the format.
 
 The command modifies nothing and can be used while the server runs, although a write in progress may look
 like a torn tail. Reading a tombstone journal or a torn tail requires the volume's .vol or .state file in

@@ -138,7 +138,7 @@ fn describe(remedy: Remedy) -> Option<(&'static str, &'static str)> {
         Remedy::AcceptLoss => {
             ("accept_loss", "cut the log here, keep the cut bytes, and give up all entries from here on")
         }
-        Remedy::Restore => ("restore", "no start can repair this; see docs/operations/disaster-recovery.md"),
+        Remedy::Restore => ("restore", "no start can repair this; see docs/operations/recovery.md"),
     })
 }
 

@@ -8,7 +8,7 @@ use hay_http_client::remote::RemotePath;
 
 const SCHEME: &str = "s3://";
 
-/// Stored names use this character and the next ones to escape keys (docs/design/s3.md).
+/// Stored names use this character and the next ones to escape keys (docs/design/gateway.md).
 const FIRST_ESCAPE: char = '\u{10FFFC}';
 
 /// Returns `BUCKET/KEY` if `text` is an S3 URL.

@@ -1,4 +1,4 @@
-//! Fills in the arguments of an endpoint of the HTTP API (docs/http-api.md).
+//! Fills in the arguments of an endpoint of the HTTP API (docs/reference/http.md).
 
 use std::fmt::{self, Display};
 use std::marker::PhantomData;

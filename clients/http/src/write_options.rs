@@ -3,7 +3,7 @@
 use hay_api as api;
 use reqwest::RequestBuilder;
 
-/// The options of `X-Haystore-Write` (docs/http-open-files.md). See [`crate::Client::with_write_options`].
+/// The options of `X-Haystore-Write` (docs/reference/http.md). See [`crate::Client::with_write_options`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct WriteOptions {

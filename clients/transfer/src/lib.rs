@@ -1,4 +1,4 @@
-//! Transfers files between local disks and stores (docs/design/transfers.md).
+//! Transfers files between local disks and stores (docs/design/contents.md).
 //!
 //! The library prints nothing. It returns results and typed errors, and counts bytes in a
 //! [`Progress`](hay_transfer_types::Progress). Those types are in `hay-transfer-types`, which the mount uses too.

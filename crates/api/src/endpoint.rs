@@ -212,7 +212,7 @@ impl BodyType {
     }
 }
 
-/// Who may call an operation, apart from grants on individual entries. docs/users.md defines the roles,
+/// Who may call an operation, apart from grants on individual entries. docs/guides/users.md defines the roles,
 /// and the test `matrix_every_operation_follows_its_access_rule` checks every operation with each role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AccessLevel {

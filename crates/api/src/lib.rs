@@ -1,4 +1,4 @@
-//! The endpoints of the HTTP API (docs/http-api.md), and their JSON request and response bodies.
+//! The endpoints of the HTTP API (docs/reference/http.md), and their JSON request and response bodies.
 //!
 //! The gateway and `hay-http-client` share them. The OpenAPI document is generated from each [`Endpoint`] and its
 //! types, whose doc comments are its descriptions.

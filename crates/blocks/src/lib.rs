@@ -1,4 +1,4 @@
-//! The formats in which a chunk travels as a delta or compressed (docs/design/transfers.md). The gateway and its
+//! The formats in which a chunk travels as a delta or compressed (docs/design/contents.md). The gateway and its
 //! clients share them. Nothing here does I/O, and nothing here is stored.
 //!
 //! - A *block* is about 8 KiB of data, cut by content, so that an insertion changes only the blocks around it.

@@ -244,11 +244,11 @@ impl ErrorContext {
             Cause::ArchivesUploads => "set cold.storage_class to a class that needs no restore request",
             Cause::Unsupported(_) => {
                 "remove cold.storage_class if it is set, or choose another provider. The off-site copy also needs \
-                 conditional writes (docs/providers.md)"
+                 conditional writes (docs/operations/tiers.md)"
             }
             Cause::RefusesConditions(_) | Cause::IgnoresConditions => {
                 "they keep two stores from overwriting each other's recovery points, so choose a provider that \
-                 has them (docs/providers.md)"
+                 has them (docs/operations/tiers.md)"
             }
             Cause::ReadOnly => {
                 "remove --buckets-read-only (HAY_BUCKETS_READ_ONLY), unless this is a drill or a clone"

@@ -1,6 +1,6 @@
 //! Object storage for the cold tier and the off-site copy: S3, Google Cloud Storage or a directory.
 //!
-//! [`Bucket`] names the objects (docs/formats/tiers.md) and bounds every call in time and concurrency, so
+//! [`Bucket`] names the objects (docs/formats/volumes.md) and bounds every call in time and concurrency, so
 //! that an outage of the bucket does not hold up its callers. No error contains a credential.
 
 mod backend;

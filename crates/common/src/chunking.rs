@@ -1,4 +1,4 @@
-//! Policies for splitting files into chunks (see docs/design/large-files.md).
+//! Policies for splitting files into chunks (see docs/design/contents.md).
 
 use std::fmt;
 use std::str::FromStr;

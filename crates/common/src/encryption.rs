@@ -1,4 +1,4 @@
-//! Metadata types for encryption at rest (see docs/design/encryption.md). The cipher itself is in the
+//! Metadata types for encryption at rest (see docs/design/tenants.md). The cipher itself is in the
 //! gateway.
 //!
 //! There are three levels of keys. A *content key* encrypts one content. It is derived from, or wrapped with,

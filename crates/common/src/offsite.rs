@@ -1,4 +1,4 @@
-//! Names of the off-site copy that the metadata and the services share (docs/design/offsite.md).
+//! Names of the off-site copy that the metadata and the services share (docs/design/recovery.md).
 
 use std::fmt;
 use std::str::FromStr;

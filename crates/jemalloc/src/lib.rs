@@ -1,4 +1,4 @@
-//! Makes jemalloc the allocator of the program that links this crate (docs/design/gateway-and-rpc.md).
+//! Makes jemalloc the allocator of the program that links this crate (docs/design/gateway.md).
 //!
 //! jemalloc reuses large buffers instead of returning each to the kernel. It takes minutes to compile, so no library
 //! may use this crate: the quick build leaves it out.
@@ -35,7 +35,7 @@ mod tests {
     use std::collections::HashSet;
 
     /// jemalloc's option `cache_oblivious` provides this. Without it, copying a buffer behind a short header in
-    /// another buffer is slow on some processors (docs/design/gateway-and-rpc.md).
+    /// another buffer is slow on some processors (docs/design/gateway.md).
     #[test]
     fn large_buffers_start_at_different_offsets_in_their_pages() {
         let buffers: Vec<Vec<u8>> = (0..32).map(|_| Vec::with_capacity(256 << 10)).collect();

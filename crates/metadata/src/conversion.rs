@@ -1,4 +1,4 @@
-//! The scan that finds the existing files to encrypt, and the gateways' background work on them (docs/design/encryption.md).
+//! The scan that finds the existing files to encrypt, and the gateways' background work on them (docs/design/tenants.md).
 //!
 //! A copy is *weak* if its encryption is below the policy of a file that uses it. A *residue* is the bytes of weak copies
 //! that have been replaced and deleted, but not yet compacted away.

@@ -1,4 +1,4 @@
-//! The record of known losses, and the files that they affect (docs/design/losses.md).
+//! The record of known losses, and the files that they affect (docs/design/recovery.md).
 
 use hay_common::ids::VolumeId;
 use serde::{Deserialize, Serialize};

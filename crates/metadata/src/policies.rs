@@ -1,6 +1,6 @@
 //! Per-directory encryption and chunking policies, and the maintenance of encryption keys.
 //!
-//! There are three levels of keys (see `docs/design/encryption.md`):
+//! There are three levels of keys (see `docs/design/tenants.md`):
 //!
 //! - A *content key* encrypts one content.
 //! - An *encryption secret*, or *secret* in this module, belongs to a tenant or to the cluster. Content keys

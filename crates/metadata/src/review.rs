@@ -1,4 +1,4 @@
-//! The *access review*: who has access, why, and the changes by which an owner limits it (docs/design/access-review.md).
+//! The *access review*: who has access, why, and the changes by which an owner limits it (filer/namespace/src/features/review/mod.rs).
 
 use hay_common::ids::{PrincipalId, TenantId};
 use serde::{Deserialize, Serialize};

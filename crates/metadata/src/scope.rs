@@ -125,7 +125,7 @@ impl Scope {
     pub fn refusal(&self) -> Failure {
         let access = self.access.name();
         let text = format!(
-            "a narrow token with `{access}` access does not allow this request; see docs/narrow-tokens.md"
+            "a narrow token with `{access}` access does not allow this request; see docs/guides/uploads.md"
         );
         Failure::new(ErrorCode::Forbidden, text)
     }

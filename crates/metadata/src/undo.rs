@@ -1,4 +1,4 @@
-//! The trash, snapshots, and native access to versions (docs/design/undo.md).
+//! The trash, snapshots, and native access to versions (docs/design/contents.md).
 //!
 //! An *address* names an entry in one of them, and can replace a path in a read. It starts with a prefix that no
 //! path can have, and ends with the entry's original path.

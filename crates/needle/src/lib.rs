@@ -7,7 +7,7 @@
 //! - A *row* is an entry of an on-disk index. It lists the locations of the needles with one name hash.
 //! - *Packing* converts an index shard to the compact, read-only form of a sealed volume.
 //!
-//! `docs/formats/volume.md` describes the format. Numbers are little endian and keys are big endian.
+//! `docs/formats/volumes.md` describes the format. Numbers are little endian and keys are big endian.
 //!
 //! CRC32C comes from the `crc32c` crate, at 23 GB/s on AMD Zen 3. Hand-written SIMD reached 39 GB/s, but 18 µs per MiB
 //! do not justify unsafe code. The `crc-fast` crate was slower without AVX-512.

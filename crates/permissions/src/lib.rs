@@ -2,7 +2,7 @@
 //!
 //! The crate does no I/O. Tuples are read through [`Tuples`], so a check sees the same snapshot as the
 //! operation that it guards. The caller supplies the time and all limits. A query that cannot be decided
-//! within the limits is denied, even if the undecided part is an exclusion (docs/design/access-control.md).
+//! within the limits is denied, even if the undecided part is an exclusion (docs/design/tenants.md).
 
 mod check;
 mod expand;

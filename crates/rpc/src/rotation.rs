@@ -1,4 +1,4 @@
-//! The seeds of a cluster key, and the steps that rotate them (docs/operations/key-rotation.md).
+//! The seeds of a cluster key, and the steps that rotate them (docs/operations/keys.md).
 //!
 //! Processes that are one step apart accept each other. No step drops a seed, so the newest file reads all data.
 

@@ -1,5 +1,5 @@
 //! The S3 protocol, without I/O: routing, signatures, request bodies, headers and XML documents
-//! (docs/design/s3.md).
+//! (docs/design/gateway.md).
 //!
 //! The `s3s` crate was rejected because its release for our Rust version accepts unsigned `x-amz-*` headers, and
 //! buffers chunks and forms of any size.

@@ -56,7 +56,7 @@ pub fn trim_key(key: &mut String) {
 pub fn admin_refusal() -> Failure {
     S3Code::NotImplemented.failure(
         "Haystore does not have MinIO's admin API; set up users, keys, policies and quotas with `hay apply` \
-         (docs/apply.md), and check the servers with `hay cluster status`",
+         (docs/guides/apply.md), and check the servers with `hay cluster status`",
     )
 }
 
@@ -65,7 +65,7 @@ pub fn admin_refusal() -> Failure {
 pub(crate) fn check_bucket_query(query: &str) -> Result<(), Failure> {
     if form_urlencoded::parse(query.as_bytes()).any(|(name, _)| name == "events") {
         return S3Code::NotImplemented.fail(
-            "listening for events is not supported; use a webhook or the change feed (docs/events.md)",
+            "listening for events is not supported; use a webhook or the change feed (docs/guides/webhooks.md)",
         );
     }
     Ok(())

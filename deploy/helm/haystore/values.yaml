@@ -149,7 +149,7 @@ gateway:
   # `corsOrigins`, `trustedProxies`, `service` and `tls` apply to all modes.
   # Origins whose web pages may call the HTTP API, such as https://app.example.com, or "*" for all.
   corsOrigins: []
-  # Addresses or CIDR ranges of the ingress controller and other proxies: see docs/operations/proxy.md. Without them,
+  # Addresses or CIDR ranges of the ingress controller and other proxies: see docs/operations/network.md. Without them,
   # clients have an unknown address, so policies that test aws:SourceIp refuse them.
   trustedProxies: []
   # trafficDistribution is PreferClose (the same zone; Kubernetes 1.31), PreferSameZone or PreferSameNode (1.34).
@@ -189,7 +189,7 @@ s3:
   # The endpoint in the Location of uploads and in the console, such as https://s3.example.com.
   publicUrl: ""
 
-# Tenants, buckets and keys, which a Job creates with `hay apply`: see docs/apply.md. Applies to all modes.
+# Tenants, buckets and keys, which a Job creates with `hay apply`: see docs/guides/apply.md. Applies to all modes.
 apply:
   # If this is empty, there is no Job.
   document: {}
@@ -205,7 +205,7 @@ apply:
   tokenSecret: ""
   resources: {requests: {cpu: 50m, memory: 64Mi}, limits: {memory: 512Mi}}
 
-# Accepts the tokens of an OpenID Connect issuer: see docs/pod-identities.md. Applies to all modes.
+# Accepts the tokens of an OpenID Connect issuer: see docs/guides/users.md. Applies to all modes.
 oidc:
   issuer: ""
   audience: haystore
@@ -214,7 +214,7 @@ oidc:
   # Each has `role`, `claims`, `tenant` and optionally `groups` and `max_duration` (15m to 12h).
   rules: []
 
-# Single sign-on for the console and `hay login`: see docs/single-sign-on.md. Applies to all modes.
+# Single sign-on for the console and `hay login`: see docs/guides/users.md. Applies to all modes.
 sso:
   issuer: ""
   clientId: ""
@@ -227,7 +227,7 @@ sso:
   # As in oidc.rules.
   rules: []
 
-# The CSI driver, which gives directories to pods as volumes: see docs/mount.md. Applies to all modes.
+# The CSI driver, which gives directories to pods as volumes: see docs/guides/mount.md. Applies to all modes.
 csi:
   enabled: false
   # Each release in a Kubernetes cluster needs its own. Volumes store it, so it cannot change.
@@ -335,7 +335,7 @@ offsite:
 # For a restore drill: no pod writes to or deletes from the buckets of tiers.cold and offsite.
 bucketsReadOnly: false
 
-# The master key: see docs/encryption.md. Only gateways, `server` pods and filer.restore get it. Applies to all modes.
+# The master key: see docs/operations/keys.md. Only gateways, `server` pods and filer.restore get it. Applies to all modes.
 encryption:
   # A Secret with the entry `master.key`.
   existingSecret: ""
@@ -358,7 +358,7 @@ encryption:
   # Upgrade once for each step of the move. A second Vault key's flags go into server.extraArgs or gateway.extraArgs.
   source: ""
 
-# Each entry keeps a directory current in another store: see docs/mirror.md. Applies to all modes.
+# Each entry keeps a directory current in another store: see docs/operations/mirror.md. Applies to all modes.
 # Fence its target with `hay failover protect` first.
 mirrors: []
 #  - name: datasets
@@ -385,7 +385,7 @@ postgresql:
   # The chart installs no database. A URL without sslmode needs --insecure-no-tls in the extraArgs of server or filer.
   existingSecret: ""
   urlKey: url
-  # Keep the metadata in the distributed mode, for a database such as CockroachDB; see docs/distributed.md.
+  # Keep the metadata in the distributed mode, for a database such as CockroachDB; see docs/operations/databases.md.
   distributed: false
   # If a failover has lost commits, `continue` serves the older metadata and raises an alert. Empty for `refuse`,
   # which waits for `hay filer restored`.
@@ -436,7 +436,7 @@ monitoring:
   serviceMonitor: {enabled: false, labels: {}}
   rules: {enabled: false, labels: {}}
   dashboard: {enabled: false, labels: {grafana_dashboard: "1"}}
-  # Writes a JSON line for every request to the standard output of the gateways or `server` pods: see docs/requests.md.
+  # Writes a JSON line for every request to the standard output of the gateways or `server` pods: see docs/operations/monitoring.md.
   accessLog: false
   # Requests that take this long are logged. Empty for 5s.
   slowRequest: ""

@@ -1,4 +1,4 @@
-//! The objects of the off-site copy. See docs/design/offsite.md and docs/formats/offsite.md.
+//! The objects of the off-site copy. See docs/design/recovery.md and docs/formats/other.md.
 //!
 //! - A *point* is a state of the store that can be restored. Points are numbered, and each is one small object.
 //! - A *stream* is a list of records in numbered objects, its parts.

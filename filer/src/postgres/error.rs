@@ -33,7 +33,7 @@ pub enum OpenError {
     #[error(
         "the database is inactive: its metadata was moved elsewhere, or a move into it is unfinished; start the \
          filer on the move's other side, or finish the move with `hay filer convert`. If the other side is lost, \
-         see docs/operations/postgresql.md"
+         see docs/operations/databases.md"
     )]
     Inactive,
     /// Another process wrote to the database during an offline command.

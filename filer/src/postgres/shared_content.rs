@@ -1,4 +1,4 @@
-//! The optional index of which tenants have been given access to each content (docs/design/postgresql.md).
+//! The optional index of which tenants have been given access to each content (docs/design/partitioning.md).
 //!
 //! An operator enables it in four steps: `deploy` creates the tables, `fill` indexes the existing files,
 //! `write` makes filers maintain the index, and `read` makes queries use it.

@@ -1,5 +1,5 @@
 //! Admission control: counts each request against its tenant, and applies the gateway's limits and the
-//! tenant's own rate limits. `docs/design/fairness.md` gives the reasons.
+//! tenant's own rate limits. `docs/design/gateway.md` gives the reasons.
 //!
 //! A request holds a *request permit* while the gateway sets its pace. It holds a *transfer permit* instead
 //! while the client does: if it has a body, a streamed response or a long poll.

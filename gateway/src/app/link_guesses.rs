@@ -1,4 +1,4 @@
-//! Slows down the guessing of a public link's password (docs/design/sharing.md).
+//! Slows down the guessing of a public link's password (docs/design/tenants.md).
 //!
 //! The attempts for one link from one client address form a queue. A wrong one delays the next by a fixed time, so
 //! no number of them locks the link.

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use crate::app::App;
 use crate::limits::{SPACE_PAGES_MAX, SPACE_RECOUNT_EVERY, SPACE_SETTLE_TIME};
 
-// The overhead of the volume format; see docs/formats/volume.md.
+// The overhead of the volume format; see docs/formats/volumes.md.
 const SUPERBLOCK_BYTES: u64 = 4096;
 /// A header, one checksum, padding, and the header of a batch.
 const NEEDLE_OVERHEAD_BYTES: u64 = 72;

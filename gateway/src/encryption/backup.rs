@@ -1,4 +1,4 @@
-//! Encryption of metadata backups that are stored in volumes (docs/design/backups.md).
+//! Encryption of metadata backups that are stored in volumes (docs/design/recovery.md).
 //!
 //! Such a backup is needed when the metadata, including all secrets, is lost. Each part therefore starts with
 //! its own wrapped secret, and can be decrypted with only the master key.

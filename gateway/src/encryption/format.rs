@@ -1,5 +1,5 @@
 //! The format of an encrypted needle. Frames are decrypted independently, so a small range of a large chunk
-//! is cheap to read. See docs/formats/encryption.md.
+//! is cheap to read. See docs/formats/other.md.
 //!
 //! ```text
 //!  1         16       16                                  64 KiB per frame, header included

@@ -1,4 +1,4 @@
-//! Access key ids and their stored secrets, generated or imported (docs/design/access-control.md).
+//! Access key ids and their stored secrets, generated or imported (docs/design/tenants.md).
 //!
 //! Audit records name access key ids, so an import reserves its id with a permanent row. Generated ids are too many for
 //! such rows, so they end in a keyed checksum by which an import recognises them. Older ids without the checksum are

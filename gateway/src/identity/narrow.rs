@@ -1,4 +1,4 @@
-//! Narrow tokens: presigned grants that are sent as bearer tokens (docs/design/sharing.md).
+//! Narrow tokens: presigned grants that are sent as bearer tokens (docs/design/tenants.md).
 //!
 //! ```text
 //! hayn_ │ the path within its tree, in unpadded base64url │ . │ the grant's signature

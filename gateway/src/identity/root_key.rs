@@ -1,4 +1,4 @@
-//! MinIO's root credentials, in the drop-in mode (docs/minio.md).
+//! MinIO's root credentials, in the drop-in mode (docs/guides/from-minio.md).
 //!
 //! The user and password exist only in the server's configuration. They stand for a stored key, whose own secret is
 //! random and never shown. A weak password therefore stops working with the mode, and both values can change freely.

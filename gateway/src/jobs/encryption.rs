@@ -1,4 +1,4 @@
-//! Encrypts the files that a move, a restore or an import has brought under a policy (docs/design/encryption.md).
+//! Encrypts the files that a move, a restore or an import has brought under a policy (docs/design/tenants.md).
 //!
 //! The job passes over the filer's queue again and again. Each item gets one page of its scan in a pass, so neither a
 //! huge directory nor an unreadable file holds up the others.

@@ -1,5 +1,5 @@
 //! Erases the old bytes of files that have been encrypted, once garbage collection has deleted them
-//! (docs/design/encryption.md).
+//! (docs/design/tenants.md).
 //!
 //! A compaction rewrites much to erase little. The job therefore runs one at a time, and lets each residue wait, so
 //! that one compaction covers many files.

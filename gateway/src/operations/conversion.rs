@@ -1,5 +1,5 @@
 //! Encrypts existing contents: reads each weak copy, stores it again, and has the filer switch to the new copy
-//! (docs/design/encryption.md).
+//! (docs/design/tenants.md).
 //!
 //! If the tenant has dropped the content meanwhile, the new copy is collected. A temporary upload would switch the
 //! tenant's row too, but would need free quota.

@@ -1,10 +1,10 @@
-//! Stores a file of which the client has sent only the changed chunks (docs/design/transfers.md).
+//! Stores a file of which the client has sent only the changed chunks (docs/design/contents.md).
 //!
 //! Unlike a copy, the new file does not depend on its source, the *base*. The caller may read the base and states the
 //! resulting hash, so the outcome is that of an upload.
 //!
 //! Chunks of the upload, and of a base that the new file replaces, already count against the quota. The new manifest
-//! gets *credit* for them until its commit (docs/design/quotas-and-usage.md).
+//! gets *credit* for them until its commit (docs/design/tenants.md).
 //!
 //! - Only a readable file gives credit, and only if the base has its ETag. The caller then knows these chunks, so a
 //!   refusal reveals nothing about the tenant's other contents.

@@ -1,5 +1,5 @@
 //! Reads ranges of a file for a transfer within chunks: their blocks, or their bytes as frames
-//! (docs/design/transfers.md).
+//! (docs/design/contents.md).
 //!
 //! The responses are much smaller than the data that is read for them, so the tenant's rate limit is charged with
 //! that data.

@@ -1,4 +1,4 @@
-//! Stores a chunk of an upload that arrives as a recipe: ranges of a base, and new bytes (docs/design/transfers.md).
+//! Stores a chunk of an upload that arrives as a recipe: ranges of a base, and new bytes (docs/design/contents.md).
 //!
 //! The chunk is assembled as a stream that takes the place of a request body. Its hash, memory, quota and encryption
 //! are therefore those of a chunk that was sent whole.
@@ -192,5 +192,5 @@ fn malformed(cause: Malformed) -> Failure {
 }
 
 fn invalid_recipe(cause: &str) -> Failure {
-    Failure::new(ErrorCode::InvalidArgument, format!("invalid recipe: {cause}; see docs/http-files.md"))
+    Failure::new(ErrorCode::InvalidArgument, format!("invalid recipe: {cause}; see docs/reference/http.md"))
 }

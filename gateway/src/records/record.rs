@@ -1,4 +1,4 @@
-//! The record of a finished request, in each of its forms (docs/requests.md).
+//! The record of a finished request, in each of its forms (docs/operations/monitoring.md).
 
 use std::net::IpAddr;
 use std::time::Duration;

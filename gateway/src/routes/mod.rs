@@ -328,7 +328,7 @@ pub(crate) async fn dispatch_authenticated(
             }
         }
         Some((found, None)) => HttpError::method(&found.route.allow),
-        None => HttpError::new(ErrorCode::NotFound, "no such route; see docs/http-api.md"),
+        None => HttpError::new(ErrorCode::NotFound, "no such route; see docs/reference/http.md"),
     };
     // A caller with an invalid token gets only 401, and learns neither what exists nor what is wrong with the
     // request.

@@ -15,8 +15,8 @@ use self::constraints::{constrain_fields, merge, parameter_schema};
 use crate::routes::TABLE;
 use crate::routes::table::{Handler, Operation};
 
-const DESCRIPTION: &str = "A distributed, content-addressed, multi-tenant file store. See docs/http-api.md for \
-    examples and docs/users.md for access control. Every GET route also supports HEAD. The \
+const DESCRIPTION: &str = "A distributed, content-addressed, multi-tenant file store. See docs/reference/http.md for \
+    examples and docs/guides/users.md for access control. Every GET route also supports HEAD. The \
     `x-haystore-access` field states who may call each operation, and `x-haystore-narrow-access` which \
     narrow tokens may. The server measures lengths in UTF-8 bytes.";
 

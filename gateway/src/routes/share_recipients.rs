@@ -1,5 +1,5 @@
 //! Checks the recipients of an administrator's share. Other callers must not learn which tenants exist, so
-//! their recipients are not checked (docs/design/sharing.md).
+//! their recipients are not checked (docs/design/tenants.md).
 
 use hay_cluster_client::filer::TenantSelector;
 use hay_common::error::{ErrorCode, Failure};

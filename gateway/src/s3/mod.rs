@@ -1,4 +1,4 @@
-//! The S3 API, which is served on a port of its own (docs/design/s3.md).
+//! The S3 API, which is served on a port of its own (docs/design/gateway.md).
 //!
 //! `service` admits and authenticates a request, and `dispatch` calls its handler. Handlers parse and format
 //! with `hay_s3`. The filer decides about access, preconditions and locks.

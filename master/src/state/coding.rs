@@ -1,4 +1,4 @@
-//! The stripes of erasure-coded volumes. See docs/design/erasure-coding.md.
+//! The stripes of erasure-coded volumes. See docs/design/volumes.md.
 //!
 //! A *stripe* is the set of shards that one attempt to code a volume has produced. It lasts as long as the volume
 //! has a member that is an *index server*. The records are encoded by position, so they must keep their order.

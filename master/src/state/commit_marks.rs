@@ -1,5 +1,5 @@
 //! The latest acknowledged commits of filers on PostgreSQL. A filer that starts looks for them in its database
-//! (docs/design/postgresql.md).
+//! (docs/design/partitioning.md).
 
 use std::cmp::Reverse;
 

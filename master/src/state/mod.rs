@@ -66,7 +66,7 @@ pub struct State {
     pub dropped: BTreeSet<VolumeId>,
     /// Mixed volumes, in which each member may hold needles that no other has. Either two volumes had the
     /// same id, or adopted replicas have not been compared yet. No member is replaced until all hold the same
-    /// needles (docs/design/replication.md).
+    /// needles (docs/design/volumes.md).
     pub mixed: BTreeSet<VolumeId>,
     pub moves: Moves,
     pub maintenance: Maintenance,

@@ -1,4 +1,4 @@
-//! Applies the commands that change moves. See docs/design/tiers.md.
+//! Applies the commands that change moves. See docs/design/volumes.md.
 //!
 //! A move replaces the members one at a time. Each replacement is a transfer, which copies the volume to a
 //! backfilling member that serves no reads yet.

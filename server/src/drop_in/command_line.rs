@@ -5,10 +5,12 @@ use std::path::PathBuf;
 
 use clap::Parser;
 
-/// Haystore's drop-in mode for MinIO; see docs/minio.md
+/// Haystore's drop-in mode for MinIO; see docs/guides/from-minio.md
 #[derive(Debug, Parser)]
 #[command(name = "haystore", version, args_override_self = true)]
-#[command(override_usage = "minio server [OPTIONS] DIR    (Haystore's drop-in mode; see docs/minio.md)")]
+#[command(
+    override_usage = "minio server [OPTIONS] DIR    (Haystore's drop-in mode; see docs/guides/from-minio.md)"
+)]
 pub(super) struct CommandLine {
     #[arg(value_name = "COMMAND", value_parser = ["server"])]
     _command: String,

@@ -1,4 +1,4 @@
-//! The drop-in mode for MinIO (docs/minio.md): called by the name `minio`, the program takes MinIO's command line and
+//! The drop-in mode for MinIO (docs/guides/from-minio.md): called by the name `minio`, the program takes MinIO's command line and
 //! variables, and runs `hay server`.
 //!
 //! `command_line`, `variables` and `translate` do no I/O. `data_directory` only reads.
@@ -50,7 +50,7 @@ fn run(command_line: &CommandLine) -> anyhow::Result<()> {
     let server = server.mut_args(ignore_empty_variable);
     let parsed =
         server.try_get_matches_from(translation.flags).and_then(|found| Args::from_arg_matches(&found));
-    let mut args = parsed.context("cannot translate MinIO's settings; see docs/minio.md")?;
+    let mut args = parsed.context("cannot translate MinIO's settings; see docs/guides/from-minio.md")?;
     anyhow::ensure!(args.cluster.peers.is_empty(), "the drop-in mode runs a single server; unset HAY_PEERS");
     anyhow::ensure!(
         args.process.config.is_none(),

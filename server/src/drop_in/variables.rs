@@ -130,12 +130,12 @@ fn replacement(name: &str, value: &str) -> Option<&'static str> {
     Some(match words.as_slice() {
         ["API", "ROOT", "ACCESS"] if is_off(value) => "run `hay key disable default minio-root`",
         _ if is_off(value) => return None,
-        ["KMS" | "SSE", ..] => "set up encryption as in docs/encryption.md",
-        ["IDENTITY", ..] => "set up sign-in as in docs/single-sign-on.md",
+        ["KMS" | "SSE", ..] => "set up encryption as in docs/operations/keys.md",
+        ["IDENTITY", ..] => "set up sign-in as in docs/guides/users.md",
         ["POLICY", "PLUGIN" | "OPA", ..] | ["IAM", "OPA", ..] | ["ETCD", ..] => {
             "grant access with `hay apply`"
         }
-        ["AUDIT", _, "ENABLE", ..] => "record requests as in docs/requests.md",
+        ["AUDIT", _, "ENABLE", ..] => "record requests as in docs/operations/monitoring.md",
         ["NOTIFY", _, "ENABLE", ..] => "deliver events with `hay webhook`",
         ["WORM"] => "use S3 Object Lock",
         ["CERT", "PASSWD"] => "store private.key without a passphrase",

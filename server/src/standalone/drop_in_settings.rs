@@ -37,7 +37,7 @@ impl DropInSettings {
         deps: &GatewayDeps,
         administrator: TokenHash,
     ) -> anyhow::Result<()> {
-        tracing::info!("Haystore runs in the drop-in mode for MinIO; see docs/minio.md");
+        tracing::info!("Haystore runs in the drop-in mode for MinIO; see docs/guides/from-minio.md");
         if !self.ignored_variables.is_empty() {
             tracing::warn!(names = self.ignored_variables.join(","), "variables have no effect");
         }

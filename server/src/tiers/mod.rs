@@ -1,4 +1,4 @@
-//! The tier directories of a process and their volume servers (see docs/formats/tiers.md).
+//! The tier directories of a process and their volume servers (see docs/formats/volumes.md).
 //!
 //! [`TierFlags::resolve`] validates the settings without touching a directory. [`Layout`] compares them with
 //! the directories listed in `tiers.toml` and prepares the directories. [`VolumeServers`] then runs one

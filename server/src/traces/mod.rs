@@ -53,7 +53,7 @@ impl TraceFlags {
         if !ignored.is_empty() {
             tracing::warn!(
                 variables = ignored.join(", "),
-                "OpenTelemetry variables are ignored; docs/requests.md lists the supported names and values"
+                "OpenTelemetry variables are ignored; docs/operations/monitoring.md lists the supported names and values"
             );
         }
         let Some(collector) = collector else { return Ok(None) };

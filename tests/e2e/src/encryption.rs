@@ -338,7 +338,7 @@ async fn encryption_does_not_dedup_against_lost_master_key() {
         let again = format!("{path}-again");
         api.put(&again, bytes(n)).await.refused(503, "key_unavailable");
         api.get(&again).await.refused(404, "not_found");
-        // The recovery procedure from docs/encryption.md.
+        // The recovery procedure from docs/operations/keys.md.
         api.delete(path).await.ok();
         api.put(path, bytes(n)).await.ok();
         assert!(api.get(path).await.ok().body == bytes(n), "{path}");

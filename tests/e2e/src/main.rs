@@ -1,7 +1,7 @@
 //! End-to-end tests, which run the `hay` binary and use it over HTTP and through its commands, and the rules
 //! of the source tree.
 //!
-//! `make test` and `make check P=e2e` build the binary first. `docs/testing.md` describes the test levels.
+//! `make test` and `make check P=e2e` build the binary first. `CONTRIBUTING.md` describes the test levels.
 
 #[cfg(test)]
 mod harness;

@@ -1,5 +1,5 @@
 //! The objects of the off-site copy, read from a directory. The first byte chooses the kind of object. The rest
-//! is encrypted here as in docs/formats/offsite.md, so that mutations pass authentication.
+//! is encrypted here as in docs/formats/other.md, so that mutations pass authentication.
 
 use std::path::PathBuf;
 

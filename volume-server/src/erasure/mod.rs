@@ -1,4 +1,4 @@
-//! A volume server's part in erasure coding. See docs/design/erasure-coding.md.
+//! A volume server's part in erasure coding. See docs/design/volumes.md.
 //!
 //! - A *stripe* is the set of shards that one attempt to code a volume has produced.
 //! - A *row* is the same range of every shard.

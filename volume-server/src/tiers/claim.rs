@@ -1,6 +1,6 @@
 //! Keeps a cold-tier server's claim on the bucket, and withholds the right to write from a copy of the store.
 //!
-//! A copy has the original's ids and stubs, so only the bucket can show that there are two. See docs/design/tiers.md.
+//! A copy has the original's ids and stubs, so only the bucket can show that there are two. See docs/design/volumes.md.
 //!
 //! The holder renews its claim at each start and stop, before each purge, and every 10 seconds. It reads the claim,
 //! records the next one on its disk, and uploads that. A crash thus never leaves the bucket ahead of the record,

@@ -169,7 +169,7 @@ impl Cold {
             tracing::warn!(
                 %volume,
                 objects = kept,
-                "objects kept that this store is not known to have written; see docs/tiering.md before deleting them"
+                "objects kept that this store is not known to have written; see docs/operations/tiers.md before deleting them"
             );
         }
         let is_obsolete = |object: ObjectName| object.epoch <= epoch && files.contains(&object.file);

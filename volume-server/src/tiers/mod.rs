@@ -8,7 +8,7 @@
 //! - A *claim* is an object by which a server shows that it, and no copy of it, writes to the bucket.
 //! - A *finding* records data that could not be read from the bucket.
 //!
-//! See docs/design/tiers.md.
+//! See docs/design/volumes.md.
 
 mod abandon;
 mod audit;

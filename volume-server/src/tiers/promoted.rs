@@ -3,7 +3,7 @@
 //!
 //! The cache is a separate store with async durability, whose volumes are called *segments*. The oldest segment that
 //! is not pinned is evicted first, and those of its needles that have been read are appended to the newest. See
-//! docs/design/tiers.md.
+//! docs/design/volumes.md.
 //!
 //! For a needle without a copy, the history counts the reads towards its promotion. For one with a copy, it counts
 //! the needle's *credit*: the reads since its promotion, less one for each eviction that has spared it.

@@ -1,4 +1,4 @@
-//! `hay apply` (docs/apply.md). It parses a document, reads the current state, plans, and executes the plan.
+//! `hay apply` (docs/guides/apply.md). It parses a document, reads the current state, plans, and executes the plan.
 
 mod change;
 mod difference;
@@ -51,7 +51,7 @@ A file that gives an application a bucket and a key:
         uploads: {grants: {\"user:shop\": editor}}
 
 Settings that the file omits are left alone, and no tenant, bucket or file is ever deleted. If a run is
-interrupted, run it again. The exit code is 6 if a key in the file was revoked. See docs/apply.md.")]
+interrupted, run it again. The exit code is 6 if a key in the file was revoked. See docs/guides/apply.md.")]
 #[command(arg = redundant("filename", 'f', "May precede FILE, as in `kubectl apply -f FILE`"))]
 pub struct ApplyArgs {
     /// YAML or JSON file; the paths in it are relative to its directory

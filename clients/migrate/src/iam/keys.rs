@@ -111,7 +111,7 @@ fn own_policy(account: &ServiceAccount) -> Result<Option<&Value>, String> {
 fn expiry_ms(account: &ServiceAccount) -> Result<Option<u64>, String> {
     // Older releases enforce an expiry without exporting it.
     let text = account.expiration.as_ref().ok_or(
-        "the export does not show whether it expires; upgrade MinIO, or see docs/migration.md#users-and-keys",
+        "the export does not show whether it expires; upgrade MinIO, or see docs/guides/from-minio.md#users-and-keys",
     )?;
     let end_ms = parse_iso8601(text).ok_or_else(|| format!("its expiry {text:?} is invalid"))?;
     Ok((end_ms > 0).then_some(end_ms))

@@ -203,7 +203,7 @@ impl Translator<'_> {
     }
 
     fn note_the_rest(&mut self, export: &Export) {
-        let external = "it comes from LDAP or OpenID Connect; see docs/users.md#openid-connect";
+        let external = "it comes from LDAP or OpenID Connect; see docs/guides/users.md#openid-connect";
         for name in export.external_mappings.keys().filter(|name| !export.users.contains_key(*name)) {
             self.leave_out(format!("user {name}"), external);
         }

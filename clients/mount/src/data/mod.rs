@@ -1,4 +1,4 @@
-//! Reads stored files through a cache on the local disk (docs/mount-cache.md).
+//! Reads stored files through a cache on the local disk (docs/guides/mount.md).
 //!
 //! The cache holds *blocks*: parts of a chunk of up to 1 MiB, named by the chunk's hash, and the smaller
 //! *pieces* of random reads. A read uses only hashes

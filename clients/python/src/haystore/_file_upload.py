@@ -1,4 +1,4 @@
-"""Uploads a local file. Chunks that a stored file, the *base*, has are not sent (docs/design/transfers.md)."""
+"""Uploads a local file. Chunks that a stored file, the *base*, has are not sent (docs/design/contents.md)."""
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress

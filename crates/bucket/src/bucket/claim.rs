@@ -1,6 +1,6 @@
 //! The objects in which cold-tier servers claim the bucket, and the writes that depend on a claim.
 //!
-//! The volume server decides who holds a claim. See docs/design/tiers.md.
+//! The volume server decides who holds a claim. See docs/design/volumes.md.
 //!
 //! A claim cannot reveal a store that was rebuilt from the bucket, or a clone of a machine with its memory. Those need
 //! `--buckets-read-only`, with which reads and local writes work as usual. Moves to the cold tier are then refused,

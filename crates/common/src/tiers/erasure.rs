@@ -1,4 +1,4 @@
-//! The settings of erasure coding, and its status as operators see it. See docs/design/erasure-coding.md.
+//! The settings of erasure coding, and its status as operators see it. See docs/design/volumes.md.
 
 use std::fmt;
 use std::str::FromStr;

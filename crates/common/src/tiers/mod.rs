@@ -1,5 +1,5 @@
 //! Storage tiers: their names, the policy that moves data between them, and the status that operators see.
-//! See docs/design/tiers.md.
+//! See docs/design/volumes.md.
 
 mod erasure;
 mod heat;
@@ -94,7 +94,7 @@ pub enum PinOutcome {
     Pending,
 }
 
-/// The thresholds of automatic tiering. docs/tiering.md describes each.
+/// The thresholds of automatic tiering. docs/operations/tiers.md describes each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TieringPolicy {
     /// Reads after which a content is copied to the hot tier. 0 disables this.

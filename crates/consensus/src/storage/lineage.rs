@@ -163,7 +163,7 @@ pub(crate) const SUPERSEDED: &str = "was superseded by the forced recovery at";
 pub(crate) fn superseded_message(group: &str, successor: &Competitor) -> String {
     format!(
         "this {group} {SUPERSEDED} {}, and neither votes nor serves. Stop it and run `hay cluster rejoin` on its \
-         directory; to keep its history instead, see docs/operations/disaster-recovery.md",
+         directory; to keep its history instead, see docs/operations/recovery.md",
         successor.address
     )
 }

@@ -1,6 +1,6 @@
 //! Background task that triggers snapshots and log purges. It requests a snapshot once enough log bytes have
 //! been written, regardless of the entry count, and purges entries below the snapshot that no member needs
-//! (docs/design/consensus.md).
+//! (docs/design/metadata.md).
 //!
 //! A received snapshot is installed before the purge starts, so a crash cannot lose both. A member whose log starts
 //! after its newest snapshot takes a new snapshot at startup, and refuses to start if its state does not cover the

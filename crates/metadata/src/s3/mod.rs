@@ -1,4 +1,4 @@
-//! Commands and queries of the S3 API (docs/design/s3.md).
+//! Commands and queries of the S3 API (docs/design/gateway.md).
 //!
 //! These types travel between gateway and filer in the postcard encoding that the log uses. Enum variants may
 //! only be appended, and structs never change.

@@ -1,4 +1,4 @@
-//! The formats and arithmetic of erasure coding. See docs/formats/shards.md.
+//! The formats and arithmetic of erasure coding. See docs/formats/volumes.md.
 //!
 //! Each data shard is a *stream* of whole needles. A *stripe row* is the same range of every shard.
 

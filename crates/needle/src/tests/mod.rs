@@ -40,7 +40,7 @@ fn unhex(text: &str) -> Vec<u8> {
     (0..text.len() / 2).map(|i| u8::from_str_radix(&text[2 * i..2 * i + 2], 16).unwrap()).collect()
 }
 
-// The expected bytes come from an independent implementation of docs/formats/volume.md.
+// The expected bytes come from an independent implementation of docs/formats/volumes.md.
 
 #[test]
 fn superblock_golden_bytes() {

@@ -29,52 +29,52 @@ groups:
       - alert: HaystoreMembersAbsent
         expr: max by (namespace, group) (hay_raft_voters) - sum by (namespace, group) (hay_raft_is_voter) > 0
         for: 10m
-        annotations: {summary: "{{ $value }} voting members of the {{ $labels.group }} group are not running", read: "docs/operations/masters-and-filers.md#replace-a-member"}
+        annotations: {summary: "{{ $value }} voting members of the {{ $labels.group }} group are not running", read: "docs/operations/troubleshooting.md#replace-a-member"}
       - alert: HaystoreNoMasterLeads
         expr: haystore:cluster unless on (namespace) hay_leader{role="master"} == 1
         for: 3m
-        annotations: {summary: "The masters have no leader, so no volumes are created or repaired", read: "docs/operations/masters-and-filers.md#no-quorum"}
+        annotations: {summary: "The masters have no leader, so no volumes are created or repaired", read: "docs/operations/troubleshooting.md#no-quorum"}
       - alert: HaystoreNoFilerLeads
         expr: haystore:cluster unless on (namespace) hay_leader{role="filer"} == 1
         for: 3m
-        annotations: {summary: "The filers have no leader, so reads and writes fail", read: "docs/operations/masters-and-filers.md#no-quorum"}
+        annotations: {summary: "The filers have no leader, so reads and writes fail", read: "docs/operations/troubleshooting.md#no-quorum"}
       - alert: HaystoreCommitsLost
         expr: max by (namespace) (hay_filer_postgres_commits_lost) > 0
-        annotations: {summary: "The filers' database has lost acknowledged commits, which may include revocations", read: "docs/operations/postgresql.md#lost-commits"}
+        annotations: {summary: "The filers' database has lost acknowledged commits, which may include revocations", read: "docs/operations/databases.md#lost-commits"}
       - alert: HaystoreFrequentElections
         expr: max by (namespace, group) (hay_raft_term) - max by (namespace, group) (hay_raft_term offset 15m) > 20
         for: 5m
         annotations: {summary: "The {{ $labels.group }} group held {{ $value }} elections in 15 minutes; check its network and disks", read: "docs/operations/troubleshooting.md#find-the-cause"}
       - alert: HaystoreLeaderStoodDown
         expr: increase(hay_raft_stand_downs_total{cause!="operator"}[15m]) > 0
-        annotations: {summary: "{{ $labels.instance }} gave up leading the {{ $labels.group }} group because of its {{ $labels.cause }}", read: "docs/operations/partial-failures.md#a-sick-leader-stands-down"}
+        annotations: {summary: "{{ $labels.instance }} gave up leading the {{ $labels.group }} group because of its {{ $labels.cause }}", read: "docs/operations/troubleshooting.md#a-sick-leader-stands-down"}
       - alert: HaystoreLargeMessagesLost
         expr: avg_over_time(hay_raft_faulty_links{cause="large_messages"}[5m]) > 0.5
         for: 5m
-        annotations: {summary: "{{ $labels.instance }} cannot exchange large messages with another {{ $labels.group }}; check the MTU", read: "docs/operations/partial-failures.md#what-the-status-reports"}
+        annotations: {summary: "{{ $labels.instance }} cannot exchange large messages with another {{ $labels.group }}; check the MTU", read: "docs/operations/troubleshooting.md#what-the-status-reports"}
       - alert: HaystoreLinkDown
         expr: avg_over_time(hay_raft_faulty_links{cause="unreachable"}[5m]) > 0.5
         for: 5m
-        annotations: {summary: "{{ $labels.instance }} cannot reach another {{ $labels.group }} that is running", read: "docs/operations/partial-failures.md#what-the-status-reports"}
+        annotations: {summary: "{{ $labels.instance }} cannot reach another {{ $labels.group }} that is running", read: "docs/operations/troubleshooting.md#what-the-status-reports"}
       # A suspicion expires, and returns with the next failure.
       - alert: HaystoreReplicationFails
         expr: max by (namespace) (avg_over_time(hay_master_volume_servers_suspected[15m])) > 0.25
         for: 10m
-        annotations: {summary: "Volume servers keep failing to replicate to a running server; hay cluster status names it", read: "docs/operations/partial-failures.md#what-the-status-reports"}
+        annotations: {summary: "Volume servers keep failing to replicate to a running server; hay cluster status names it", read: "docs/operations/troubleshooting.md#what-the-status-reports"}
       - alert: HaystoreGatewayCutOff
         expr: hay_gateway_takes_traffic == 0
         for: 2m
-        annotations: {summary: "Gateway {{ $labels.instance }} reaches no serving filer, and has left the load balancer", read: "docs/operations/partial-failures.md#a-gateway-serves-or-leaves-the-load-balancer"}
+        annotations: {summary: "Gateway {{ $labels.instance }} reaches no serving filer, and has left the load balancer", read: "docs/operations/troubleshooting.md#a-gateway-leaves-the-load-balancer"}
       - alert: HaystoreDiskHangs
         expr: hay_disk_sync_pending_seconds > 10
         for: 1m
-        annotations: {summary: "A sync of the {{ $labels.role }} on {{ $labels.instance }} has been running for {{ $value | humanizeDuration }}", read: "docs/operations/partial-failures.md#what-the-status-reports"}
+        annotations: {summary: "A sync of the {{ $labels.role }} on {{ $labels.instance }} has been running for {{ $value | humanizeDuration }}", read: "docs/operations/troubleshooting.md#what-the-status-reports"}
       - alert: HaystoreDiskSlow
         expr: |
           avg_over_time(hay_disk_sync_latency_seconds{role!="volume-server"}[5m]) > 0.2
           or avg_over_time(hay_disk_sync_latency_seconds{role="volume-server"}[5m]) > 0.5
         for: 10m
-        annotations: {summary: "Syncs of the {{ $labels.role }} on {{ $labels.instance }} take {{ $value | humanizeDuration }}", read: "docs/operations/partial-failures.md#what-the-status-reports"}
+        annotations: {summary: "Syncs of the {{ $labels.role }} on {{ $labels.instance }} take {{ $value | humanizeDuration }}", read: "docs/operations/troubleshooting.md#what-the-status-reports"}
       # A tier that passes its data on to a colder one is meant to fill up.
       - alert: HaystoreDiskFillsUp
         expr: |
@@ -82,38 +82,38 @@ groups:
           unless (hay_disk_free_bytes{tier="hot"} and on (namespace, instance) hay_disk_free_bytes{tier=~"warm|cold"})
           unless (hay_disk_free_bytes{tier="warm"} and on (namespace, instance) hay_disk_free_bytes{tier="cold"})
         for: 1h
-        annotations: {summary: "At its present rate, the disk of the {{ $labels.role }} on {{ $labels.instance }} reaches its reserve within a day", read: "docs/operations/space.md#a-volume-server-is-full"}
+        annotations: {summary: "At its present rate, the disk of the {{ $labels.role }} on {{ $labels.instance }} reaches its reserve within a day", read: "docs/operations/disks.md#a-volume-server-is-full"}
       - alert: HaystoreVolumeServersDown
         expr: max by (namespace) (hay_master_volume_servers{state="down"}) > 0
         for: 10m
-        annotations: {summary: "{{ $value }} volume servers are down", read: "docs/operations/volume-servers.md#replace-a-lost-server"}
+        annotations: {summary: "{{ $value }} volume servers are down", read: "docs/operations/disks.md#replace-a-lost-server"}
       - alert: HaystoreVolumesUnreadable
         expr: max by (namespace) (hay_master_volumes_unreadable) > 0
         for: 5m
-        annotations: {summary: "{{ $value }} volumes have no intact replica, so some files cannot be read", read: "docs/operations/volume-servers.md#a-volume-has-no-intact-replica"}
+        annotations: {summary: "{{ $value }} volumes have no intact replica, so some files cannot be read", read: "docs/operations/disks.md#abandon-a-volume"}
       - alert: HaystoreDataUnreadable
         expr: max by (namespace) (hay_filer_unreadable_volumes) > 0
         for: 5m
-        annotations: {summary: "Data in {{ $value }} volumes cannot be read; hay lost --all lists the files", read: "docs/operations/lost-data.md#find-the-files"}
+        annotations: {summary: "Data in {{ $value }} volumes cannot be read; hay lost --all lists the files", read: "docs/operations/recovery.md#lost-data"}
       - alert: HaystoreVolumesLackCopies
         expr: hay_master_volumes_under_replicated > 0
         for: 15m
-        annotations: {summary: "{{ $value }} volumes are under-replicated", read: "docs/operations/volume-servers.md#replace-a-lost-server"}
+        annotations: {summary: "{{ $value }} volumes are under-replicated", read: "docs/operations/disks.md#replace-a-lost-server"}
       - alert: HaystoreCodedVolumesDegraded
         expr: max by (namespace) (hay_master_coded_volumes{state="degraded"}) > 0
         for: 30m
-        annotations: {summary: "{{ $value }} erasure-coded volumes have lost shards that are not rebuilt yet", read: "docs/tiering.md#lost-shards"}
+        annotations: {summary: "{{ $value }} erasure-coded volumes have lost shards that are not rebuilt yet", read: "docs/operations/tiers.md#lost-shards"}
       # The first gauge is also 0 on followers and without coded volumes.
       - alert: HaystoreCodedVolumesAtRisk
         expr: |
           max by (namespace) (hay_master_coded_tolerated_failures) == 0
           and max by (namespace) (hay_master_coded_volumes{state="degraded"}) > 0
         for: 5m
-        annotations: {summary: "An erasure-coded volume tolerates no further failure", read: "docs/tiering.md#lost-shards"}
+        annotations: {summary: "An erasure-coded volume tolerates no further failure", read: "docs/operations/tiers.md#lost-shards"}
       - alert: HaystoreCodedVolumesUnreadable
         expr: max by (namespace) (hay_master_coded_volumes{state="unreadable"}) > 0
         for: 2m
-        annotations: {summary: "{{ $value }} erasure-coded volumes have too few shards, so some files cannot be read", read: "docs/tiering.md#lost-shards"}
+        annotations: {summary: "{{ $value }} erasure-coded volumes have too few shards, so some files cannot be read", read: "docs/operations/tiers.md#lost-shards"}
       - alert: HaystoreDiskOutOfService
         expr: max by (namespace) (hay_master_disks_failed) > 0
         for: 5m
@@ -121,15 +121,15 @@ groups:
       - alert: HaystoreCopiesDiffer
         expr: hay_master_volumes_divergent > 0
         for: 15m
-        annotations: {summary: "{{ $value }} volumes have divergent replicas", read: "docs/operations/volume-servers.md#corrupt-or-divergent-replicas"}
+        annotations: {summary: "{{ $value }} volumes have divergent replicas", read: "docs/operations/disks.md#corrupt-or-divergent-replicas"}
       - alert: HaystoreVolumeServersAreFull
         expr: max by (namespace) (hay_master_storage_full) > 0
         for: 1m
-        annotations: {summary: "Writes are refused: too few volume servers have space above their reserve", read: "docs/operations/space.md#a-volume-server-is-full"}
+        annotations: {summary: "Writes are refused: too few volume servers have space above their reserve", read: "docs/operations/disks.md#a-volume-server-is-full"}
       - alert: HaystoreFilerIsFull
         expr: hay_filer_storage_full > 0
         for: 1m
-        annotations: {summary: "Filer {{ $labels.instance }} refuses writes: its free disk space is below the reserve", read: "docs/operations/space.md#a-filer-is-full"}
+        annotations: {summary: "Filer {{ $labels.instance }} refuses writes: its free disk space is below the reserve", read: "docs/operations/disks.md#a-filer-is-full"}
       - alert: HaystoreRequestsFail
         expr: sum by (namespace) (rate(hay_http_requests_total{status="5xx"}[2m])) > 0
         for: 5m
@@ -148,22 +148,22 @@ groups:
         annotations: {summary: "Requests wait over a second for the pool {{ $labels.pool }} of {{ $labels.instance }}", read: "docs/operations/troubleshooting.md#requests-wait-for-a-pool"}
       - alert: HaystoreAccessLogDropsRecords
         expr: increase(hay_gateway_records_dropped_total{log="access"}[15m]) > 0
-        annotations: {summary: "The access log of {{ $labels.instance }} is losing records", read: "docs/requests.md#dropped-records"}
+        annotations: {summary: "The access log of {{ $labels.instance }} is losing records", read: "docs/operations/monitoring.md#dropped-records"}
       - alert: HaystoreDiskFails
         expr: increase(hay_volume_failed_total[15m]) > 0
-        annotations: {summary: "A disk write or sync failed on {{ $labels.instance }}", read: "docs/operations/volume-servers.md#replace-a-failing-disk"}
+        annotations: {summary: "A disk write or sync failed on {{ $labels.instance }}", read: "docs/operations/disks.md#replace-a-failing-disk"}
       - alert: HaystoreDamageStays
         expr: hay_volume_damaged_needles > 0
         for: 6h
-        annotations: {summary: "{{ $value }} corrupt needles on {{ $labels.instance }} have not been repaired from another replica", read: "docs/operations/volume-servers.md#corrupt-or-divergent-replicas"}
+        annotations: {summary: "{{ $value }} corrupt needles on {{ $labels.instance }} have not been repaired from another replica", read: "docs/operations/disks.md#corrupt-or-divergent-replicas"}
       - alert: HaystoreRoomDoesNotComeBack
         expr: hay_filer_gc_blocked > 0
         for: 6h
-        annotations: {summary: "Garbage collection is blocked, so the space of deleted files is not reclaimed", read: "docs/operations/space.md#space-is-not-reclaimed"}
+        annotations: {summary: "Garbage collection is blocked, so the space of deleted files is not reclaimed", read: "docs/operations/disks.md#space-is-not-reclaimed"}
       - alert: HaystoreOrphansWasteSpace
         expr: hay_gateway_orphans_excessive > 0
         for: 3h
-        annotations: {summary: "Orphans waste space; unless metadata was lost or restored, run `hay fsck --cluster --repair`", read: "docs/operations/space.md#remove-orphans-and-find-lost-contents"}
+        annotations: {summary: "Orphans waste space; unless metadata was lost or restored, run `hay fsck --cluster --repair`", read: "docs/operations/disks.md#remove-orphans"}
       - alert: HaystoreSmallFilesWait
         expr: hay_filer_staged_bytes > 32 * 1024 * 1024
         for: 30m
@@ -171,7 +171,7 @@ groups:
       - alert: HaystoreMasterKeyUnusable
         expr: hay_gateway_master_keys_unusable > 0
         for: 2m
-        annotations: {summary: "Gateway {{ $labels.instance }} cannot use a master key, so encrypted files cannot be read", read: "docs/encryption.md#checking-the-master-keys"}
+        annotations: {summary: "Gateway {{ $labels.instance }} cannot use a master key, so encrypted files cannot be read", read: "docs/operations/keys.md#checking-the-master-keys"}
       - alert: HaystoreStrangersCall
         expr: increase(hay_rpc_auth_failures_total[15m]) > 0
         for: 15m
@@ -186,11 +186,11 @@ groups:
           time() - max by (namespace) (hay_filer_backup_timestamp_seconds) > 36 * 3600
           and max by (namespace) (max_over_time(hay_filer_backup_timestamp_seconds[7d])) > 0
         for: 30m
-        annotations: {summary: "No metadata backup from the last 36 hours exists", read: "docs/operations/backup-and-restore.md#back-up-the-metadata"}
+        annotations: {summary: "No metadata backup from the last 36 hours exists", read: "docs/operations/backup.md#back-up-the-metadata"}
       - alert: HaystoreScheduledBackupOverdue
         expr: max by (namespace) (hay_gateway_backup_overdue) > 0
         for: 30m
-        annotations: {summary: "Scheduled metadata backups are failing", read: "docs/operations/backup-and-restore.md#back-up-the-metadata"}
+        annotations: {summary: "Scheduled metadata backups are failing", read: "docs/operations/backup.md#back-up-the-metadata"}
       # `min` ignores a filer that lags behind the leader.
       - alert: HaystoreOffsiteCopyOverdue
         expr: min by (namespace) (hay_filer_offsite_overdue) > 0
@@ -199,11 +199,11 @@ groups:
       - alert: HaystoreOffsiteUrlMissing
         expr: hay_filer_offsite_url_missing > 0
         for: 10m
-        annotations: {summary: "{{ $labels.instance }} has no offsite.url, so the off-site copy stops while it leads", read: "docs/operations/offsite.md#move-or-end-the-copy"}
+        annotations: {summary: "{{ $labels.instance }} has no offsite.url, so the off-site copy stops while it leads", read: "docs/operations/backup.md#move-or-end-the-copy"}
       - alert: HaystoreOffsiteKeyUnconfirmed
         expr: min by (namespace) (hay_filer_offsite_key_unconfirmed) > 0
         for: 1h
-        annotations: {summary: "The cluster key that opens the off-site copy is not confirmed as saved", read: "docs/operations/offsite.md#save-the-key"}
+        annotations: {summary: "The cluster key that opens the off-site copy is not confirmed as saved", read: "docs/operations/backup.md#save-the-key"}
       - alert: HaystoreOffsiteCopyIncomplete
         expr: min by (namespace) (hay_filer_offsite_unreadable_contents) > 0
         for: 30m
@@ -219,14 +219,14 @@ groups:
           max by (namespace) (hay_filer_webhook_targets_failing) > 0
           or max by (namespace) (hay_filer_webhook_lag_seconds) > 3600
         for: 30m
-        annotations: {summary: "A webhook target is failing, paused or far behind; see hay webhook target list", read: "docs/events.md#a-dead-receiver"}
+        annotations: {summary: "A webhook target is failing, paused or far behind; see hay webhook target list", read: "docs/guides/webhooks.md#a-dead-receiver"}
       - alert: HaystoreMetadataDamaged
         expr: hay_metadata_damaged > 0
         for: 5m
-        annotations: {summary: "The {{ $labels.group }} metadata of {{ $labels.instance }} is corrupt and has not been rebuilt", read: "docs/operations/masters-and-filers.md#corrupt-metadata"}
+        annotations: {summary: "The {{ $labels.group }} metadata of {{ $labels.instance }} is corrupt and has not been rebuilt", read: "docs/operations/troubleshooting.md#corrupt-metadata"}
       - alert: HaystoreMetadataRecovered
         expr: hay_metadata_last_recovery_timestamp_seconds > 0 and time() - hay_metadata_last_recovery_timestamp_seconds < 3600
-        annotations: {summary: "{{ $labels.instance }} has repaired its {{ $labels.group }} metadata; read the warning in hay cluster status", read: "docs/operations/masters-and-filers.md#corrupt-metadata"}
+        annotations: {summary: "{{ $labels.instance }} has repaired its {{ $labels.group }} metadata; read the warning in hay cluster status", read: "docs/operations/troubleshooting.md#corrupt-metadata"}
       - alert: HaystoreCertificateExpires
         expr: hay_tls_certificate_expiry_timestamp_seconds - time() < 7 * 86400
         for: 15m
@@ -238,15 +238,15 @@ groups:
       - alert: HaystoreClusterKeyOutdated
         expr: hay_cluster_key_steps < on (namespace) group_left () max by (namespace) (hay_cluster_key_steps)
         for: 1h
-        annotations: {summary: "{{ $labels.instance }} has missed a step of a key rotation, and may still accept a retired key", read: "docs/operations/key-rotation.md#check-each-step"}
+        annotations: {summary: "{{ $labels.instance }} has missed a step of a key rotation, and may still accept a retired key", read: "docs/operations/keys.md#check-each-step"}
       - alert: HaystoreMirrorBehind
         expr: hay_mirror_lag_seconds > 300
         for: 5m
-        annotations: {summary: "The mirror {{ $labels.instance }} is {{ $value | humanizeDuration }} behind its source", read: "docs/mirror.md#the-mirror-is-behind"}
+        annotations: {summary: "The mirror {{ $labels.instance }} is {{ $value | humanizeDuration }} behind its source", read: "docs/operations/mirror.md#the-mirror-is-behind"}
       - alert: HaystoreMirrorPathsFailing
         expr: hay_mirror_failing_paths > 0
         for: 10m
-        annotations: {summary: "The mirror {{ $labels.instance }} cannot copy or delete {{ $value }} paths; its log names them", read: "docs/mirror.md#paths-are-failing"}
+        annotations: {summary: "The mirror {{ $labels.instance }} cannot copy or delete {{ $value }} paths; its log names them", read: "docs/operations/mirror.md#paths-are-failing"}
       # Kubernetes restarts a stopped mirror, which then answers until it stops again. A pod without an address has
       # no `up` series, so a mirror that disappears is reported too, for a day.
       - alert: HaystoreMirrorStopped
@@ -257,4 +257,4 @@ groups:
             unless on (namespace, instance) up{job="haystore-mirror"}
           )
         for: 15m
-        annotations: {summary: "The mirror {{ $labels.instance }} has stopped, or keeps restarting; its log gives the cause", read: "docs/mirror.md#the-mirror-has-stopped"}
+        annotations: {summary: "The mirror {{ $labels.instance }} has stopped, or keeps restarting; its log gives the cause", read: "docs/operations/mirror.md#the-mirror-has-stopped"}

@@ -141,7 +141,7 @@
     {{- fail "offsite.restore.from: conflicts with filer.restore.enabled; choose one source" }}
   {{- end }}
   {{- if and $from $v.postgresql.existingSecret }}
-    {{- fail "offsite.restore.from: cannot restore into PostgreSQL; fill the database first, as in docs/operations/offsite.md" }}
+    {{- fail "offsite.restore.from: cannot restore into PostgreSQL; fill the database first, as in docs/operations/backup.md" }}
   {{- end }}
 {{- end }}
 

@@ -1,4 +1,4 @@
-//! What a provisioner may do (docs/design/access-control.md).
+//! What a provisioner may do (docs/design/tenants.md).
 //!
 //! A provisioner is a tenant, so it has a name, keys and an audit log, and outlives any key. Each provisioned tenant
 //! records its provisioner. The role lists the changes that it allows, so a new kind of change is refused. A

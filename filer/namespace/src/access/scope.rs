@@ -1,4 +1,4 @@
-//! Keeps the holder of a narrow token to its scope (docs/design/sharing.md). These checks come in addition to those
+//! Keeps the holder of a narrow token to its scope (docs/design/tenants.md). These checks come in addition to those
 //! of the token's key. A request or action that is not listed here is refused.
 //!
 //! Lookups, listings and manifests are checked by the functions that serve them, which also know about links.

@@ -1,4 +1,4 @@
-//! Per-directory chunking policies (docs/design/large-files.md). The filer stores the policies, and gateways
+//! Per-directory chunking policies (docs/design/contents.md). The filer stores the policies, and gateways
 //! do the chunking.
 
 use hay_common::chunking::Chunking;

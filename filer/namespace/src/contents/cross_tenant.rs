@@ -1,4 +1,4 @@
-//! Upload deduplication across tenants, for clusters whose tenants trust each other (docs/design/sharing.md).
+//! Upload deduplication across tenants, for clusters whose tenants trust each other (docs/design/tenants.md).
 //! An upload references another tenant's copy instead of storing its own. This reveals that another tenant
 //! has the same content, so an operator must enable it.
 

@@ -1,7 +1,7 @@
 //! Counts a tenant's *distinct bytes*: the total size of the contents that it references, each counted once.
 //!
 //! Only a tenant whose quota counts them has the counter. A scan in hash order builds it in bounded steps.
-//! Meanwhile, writes adjust it for the contents that the scan has passed (docs/design/quotas-and-usage.md).
+//! Meanwhile, writes adjust it for the contents that the scan has passed (docs/design/tenants.md).
 //!
 //! The sum changes only with a content's first and last reference, so a delete needs no search and cannot raise it. The
 //! quota counts logical bytes until the scan is complete.

@@ -1,4 +1,4 @@
-//! Keeps new copies out of wholly abandoned volumes (docs/design/losses.md).
+//! Keeps new copies out of wholly abandoned volumes (docs/design/recovery.md).
 //!
 //! Volume servers ignore the expiry of a write lease, so a writer can still append to a volume that the masters have
 //! dropped. No reader would find those needles. A *fence* is a row that makes every command refuse to use them. If

@@ -1,4 +1,4 @@
-//! Lets an upload borrow the quota of the file that it will replace (docs/design/quotas-and-usage.md).
+//! Lets an upload borrow the quota of the file that it will replace (docs/design/tenants.md).
 //!
 //! A *loan* row only names the upload and its path. What it borrows is computed whenever a write would otherwise be
 //! refused, so a delete, a rename or a new setting can leave no stale credit.

@@ -1,4 +1,4 @@
-//! The record of known losses (docs/design/losses.md). A volume that has lost data, or may have, has a
+//! The record of known losses (docs/design/recovery.md). A volume that has lost data, or may have, has a
 //! [`VolumeLoss`] row. If the rest of the volume is readable, the state of each copy shows whether it is lost.
 
 use std::collections::BTreeMap;

@@ -1,5 +1,5 @@
 //! Counts open resumable and multipart uploads against the quota: each as an object, and their metadata as bytes
-//! (docs/design/quotas-and-usage.md).
+//! (docs/design/tenants.md).
 //!
 //! An upload's row records what was counted for it, and closing the upload subtracts exactly that. Uploads from
 //! before [`SINCE`] therefore need no conversion.

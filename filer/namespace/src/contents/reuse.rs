@@ -1,4 +1,4 @@
-//! Chooses between a stored copy and the bytes of an upload (docs/design/losses.md).
+//! Chooses between a stored copy and the bytes of an upload (docs/design/recovery.md).
 //!
 //! The metadata cannot know whether a needle is intact. A gateway omits an upload's bytes only after it has verified
 //! the copy that [`existing_copy`] names. A command that brings bytes has no such proof, so they replace the tenant's

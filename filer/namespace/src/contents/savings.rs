@@ -1,4 +1,4 @@
-//! Measures the space that deduplication and compression save (docs/design/quotas-and-usage.md).
+//! Measures the space that deduplication and compression save (docs/design/tenants.md).
 //!
 //! The counters give the exact encoded size of all copies, but neither their uncompressed size nor which of
 //! them are still referenced. Both are measured on a sample and scaled to the exact total.

@@ -1,4 +1,4 @@
-//! A *spare* is a copy that an upload has replaced, and that waits in the delete queue (docs/design/losses.md).
+//! A *spare* is a copy that an upload has replaced, and that waits in the delete queue (docs/design/recovery.md).
 //!
 //! Many uploads replace a copy without looking at it, and the metadata does not know how either copy is stored. The
 //! collector therefore compares them before it marks a spare, and returns the tenant to it if it is the better one.

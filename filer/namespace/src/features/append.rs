@@ -1,5 +1,5 @@
 //! Appends to a file in one command, which takes the unchanged chunks from the old manifest
-//! (docs/design/large-files.md).
+//! (docs/design/contents.md).
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::{ManifestId, TenantId};

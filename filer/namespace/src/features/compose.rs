@@ -1,5 +1,5 @@
 //! Server-side copy, concatenation, append and patch: files built from existing files
-//! (docs/design/large-files.md).
+//! (docs/design/contents.md).
 //!
 //! The gateway reads the sources first and relies on their contents. The final commit verifies that they are
 //! unchanged and still readable by the caller. If a source came from a revocable share, the new file inherits

@@ -3,7 +3,7 @@
 //! A link grants nothing. The caller is checked at the target, in the same snapshot, as if it had named the
 //! target directly. A revocation therefore disables the link in the same commit, and a link reveals nothing
 //! that the caller could not otherwise see. Links are followed only once, so there are no cycles
-//! (docs/design/sharing.md).
+//! (docs/design/tenants.md).
 //!
 //! A link needs no invitation. One tenant consents by allowing the write, the other by granting the target.
 //!
@@ -51,7 +51,7 @@ pub use hay_metadata::shares::CreateLink;
 
 /// First state-machine version with links.
 pub const SINCE: u8 = 3;
-/// First version in which links created by ordinary users cannot be written through (docs/design/sharing.md).
+/// First version in which links created by ordinary users cannot be written through (docs/design/tenants.md).
 const READ_ONLY_SINCE: u8 = 4;
 
 /// Creates a link in the tree of `auth`. The receiving tenant consents either by using its own token or by

@@ -1,4 +1,4 @@
-//! Records the creation and the uses of presigned URLs and narrow tokens in the audit log (docs/design/sharing.md).
+//! Records the creation and the uses of presigned URLs and narrow tokens in the audit log (docs/design/tenants.md).
 
 use hay_common::audit::{Action, Chain, Event, Stream};
 use hay_common::date::rfc3339;

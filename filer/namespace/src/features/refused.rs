@@ -1,6 +1,6 @@
 //! Accounting for refused and interrupted uploads. Their bytes belong to no file, but occupy disk space until
 //! garbage collection. They therefore count against a separate limit for a while, and a tenant that exceeds
-//! it cannot upload (docs/design/gateway-and-rpc.md).
+//! it cannot upload (docs/design/gateway.md).
 //!
 //! The sender's tenant is charged, so that a grantee cannot block the owner. The filer keeps the count, because each
 //! gateway would allow the full amount and forget it on restart.

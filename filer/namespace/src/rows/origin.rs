@@ -1,4 +1,4 @@
-//! Finds where the directories of a saved entry are now (docs/design/undo.md).
+//! Finds where the directories of a saved entry are now (docs/design/contents.md).
 //!
 //! A tree that has had sets records each directory's latest rename. A permission check follows these records to the
 //! present path, and uses the part of it whose ids still match. Rewriting sets instead would make a rename's cost

@@ -1,4 +1,4 @@
-//! Finds the directory of a link after its owner has renamed it, or one above it (docs/design/sharing.md).
+//! Finds the directory of a link after its owner has renamed it, or one above it (docs/design/tenants.md).
 //!
 //! The owner's tree does not know the links into it, and a rename of an ancestor could affect any number of them. Each
 //! directory rename is therefore recorded under its old path. If nothing has a link's path, the filer takes the newest

@@ -1,4 +1,4 @@
-//! The S3 API's view of the trees (docs/design/s3.md).
+//! The S3 API's view of the trees (docs/design/gateway.md).
 //!
 //! Each command and query opens its [`Bucket`], and the operation then asks it for each permission that it
 //! needs.

@@ -1,4 +1,4 @@
-//! Measures a bucket in bounded steps (docs/design/quotas-and-usage.md). The steps read different snapshots, so the
+//! Measures a bucket in bounded steps (docs/design/tenants.md). The steps read different snapshots, so the
 //! size of a large bucket that is being written is approximate.
 //!
 //! A filer scans a bucket when a client asks for its size, and keeps the result in memory. A periodic scan would read

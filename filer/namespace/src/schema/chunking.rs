@@ -1,4 +1,4 @@
-//! The stored chunking policies of a tenant's tree (docs/design/large-files.md).
+//! The stored chunking policies of a tenant's tree (docs/design/contents.md).
 
 use hay_common::chunking::Chunking;
 use hay_common::ids::TenantId;

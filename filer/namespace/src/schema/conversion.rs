@@ -1,4 +1,4 @@
-//! Keys and values for the background encryption of files, and for erasing their old bytes (docs/design/encryption.md).
+//! Keys and values for the background encryption of files, and for erasing their old bytes (docs/design/tenants.md).
 
 use std::ops::Range;
 

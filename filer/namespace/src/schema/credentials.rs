@@ -1,4 +1,4 @@
-//! The rows that give each external token its own groups (docs/design/access-control.md).
+//! The rows that give each external token its own groups (docs/design/tenants.md).
 //!
 //! A *credential* stands for a rule's user with one set of groups. It has a token row of its own, so sessions and
 //! links refer to it as they would to a key.

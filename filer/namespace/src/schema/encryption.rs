@@ -1,4 +1,4 @@
-//! Keys and values for encryption (docs/design/encryption.md): the secrets from which content keys are
+//! Keys and values for encryption (docs/design/tenants.md): the secrets from which content keys are
 //! derived, the policies of trees, and importers' dependencies on other tenants' secrets. Secrets are stored
 //! wrapped, so these rows alone decrypt nothing.
 

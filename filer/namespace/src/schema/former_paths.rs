@@ -1,4 +1,4 @@
-//! A tree's directory renames by their old paths, through which links find their targets (docs/design/sharing.md).
+//! A tree's directory renames by their old paths, through which links find their targets (docs/design/tenants.md).
 
 use std::ops::Range;
 

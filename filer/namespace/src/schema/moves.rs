@@ -1,4 +1,4 @@
-//! The record of a tree's directory renames, by which saved entries stay with their directory (docs/design/undo.md).
+//! The record of a tree's directory renames, by which saved entries stay with their directory (docs/design/contents.md).
 
 use std::ops::Range;
 

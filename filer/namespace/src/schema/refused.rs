@@ -1,4 +1,4 @@
-//! The recent volume of a tenant's refused and interrupted uploads (docs/design/gateway-and-rpc.md).
+//! The recent volume of a tenant's refused and interrupted uploads (docs/design/gateway.md).
 
 use hay_common::ids::TenantId;
 use serde::{Deserialize, Serialize};

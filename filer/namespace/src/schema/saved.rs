@@ -1,4 +1,4 @@
-//! The rows of the trash and of snapshots (docs/design/undo.md).
+//! The rows of the trash and of snapshots (docs/design/contents.md).
 //!
 //! A trash item, snapshot or handle is a *saved set*: a header, and copies of entries under their original paths.
 //!

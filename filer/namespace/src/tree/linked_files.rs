@@ -1,4 +1,4 @@
-//! Tracks whether the file of a public download link is still at its path (docs/design/sharing.md).
+//! Tracks whether the file of a public download link is still at its path (docs/design/tenants.md).
 //!
 //! An entry's id cannot tell, because editors save by giving the name to a new file. So each link has a row under its
 //! path, which notes when the name was vacated. A file that takes the name within [`LINKED_FILE_GRACE`] is the same one.

@@ -1,4 +1,4 @@
-//! Records in a tree's feed when its usage crosses a limit of its quota, for webhooks (docs/events.md).
+//! Records in a tree's feed when its usage crosses a limit of its quota, for webhooks (docs/guides/webhooks.md).
 //!
 //! A hard limit refuses the write that would pass it, mostly before there is a command. The event for a hard limit
 //! therefore comes shortly before it. Usage must fall clearly before a limit is cleared, so that a tree which stays at

@@ -10,7 +10,7 @@
 //!
 //! 3. Unless it is exclusive, the lock of a counter stripe that no other transaction uses.
 //!
-//! Correctness comes mostly from serializable isolation (docs/design/postgresql.md), and the locks avoid
+//! Correctness comes mostly from serializable isolation (docs/design/partitioning.md), and the locks avoid
 //! wasted work. Only sessions and exclusive commands depend on them.
 
 use std::collections::BTreeSet;

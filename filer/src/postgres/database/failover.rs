@@ -1,4 +1,4 @@
-//! Notices that the database has lost acknowledged commits (docs/design/postgresql.md).
+//! Notices that the database has lost acknowledged commits (docs/design/partitioning.md).
 //!
 //! A connection is *checked* before its first use: the database must have every [mark](Marks) that the filer knows.
 //! A filer that misses one records the loss there, for the other filers and for later starts.

@@ -1,4 +1,4 @@
-//! Metadata in one key-value table of a distributed SQL database (docs/design/distributed.md).
+//! Metadata in one key-value table of a distributed SQL database (docs/design/partitioning.md).
 //!
 //! The database splits and replicates the rows, and serializable transactions order the commands. There are no
 //! advisory locks, and no row that all writers update. Connections, queues, lookups and their predictions are

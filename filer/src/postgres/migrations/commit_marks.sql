@@ -1,4 +1,4 @@
--- What reveals a failover that lost commits (docs/design/postgresql.md). This is no numbered migration: a filer
+-- What reveals a failover that lost commits (docs/design/partitioning.md). This is no numbered migration: a filer
 -- runs it at its start if the tables are missing or have no history. Times are Unix milliseconds.
 
 -- The latest transaction in each slot of each filer process.

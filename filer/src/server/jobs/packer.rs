@@ -3,7 +3,7 @@
 //!
 //! Only the leader packs. It stores the oldest staged contents in one call, then records their locations with
 //! one command. After a crash in between, the next leader stores them again, and the first needles become
-//! orphans (docs/design/garbage-collection.md).
+//! orphans (docs/design/contents.md).
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Maintains and reports the record of losses (docs/design/losses.md).
+//! Maintains and reports the record of losses (docs/design/recovery.md).
 
 pub(super) mod audit;
 pub(super) mod fences;

@@ -1,5 +1,5 @@
 //! Ships the store to its off-site bucket, and serves a store that was restored from one
-//! (docs/design/offsite.md). The crate `hay-offsite` defines the terms.
+//! (docs/design/recovery.md). The crate `hay-offsite` defines the terms.
 
 mod audit;
 mod capture;

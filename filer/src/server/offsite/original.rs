@@ -1,7 +1,7 @@
 //! Tells a store from a copy of it that has the same newest point, such as a snapshot of its running machines.
 //!
 //! The metadata cannot tell them apart. A filer therefore ships only once it is known to belong to the *original*, the
-//! store that writes to the prefix, or once that prefix has been silent. See docs/design/offsite.md.
+//! store that writes to the prefix, or once that prefix has been silent. See docs/design/recovery.md.
 //!
 //! A writer whose points are rare or slow uploads an empty part after 35 seconds without a point, or 5 seconds
 //! after a shorter interval, so its prefix never falls silent. Its next point, at the latest that of its stop,

@@ -1,4 +1,4 @@
-//! Publishes one recovery point, in the steps that docs/design/offsite.md lists.
+//! Publishes one recovery point, in the steps that docs/design/recovery.md lists.
 //!
 //! The point's metadata is fixed while garbage collection is held back, and before the epoch rises. Every copy that it
 //! needs is therefore in the bucket, or readable and queued under an earlier epoch.

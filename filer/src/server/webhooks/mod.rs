@@ -1,4 +1,4 @@
-//! Delivers events to webhook targets (docs/events.md).
+//! Delivers events to webhook targets (docs/guides/webhooks.md).
 //!
 //! The leader runs one task for each pair of tree and target with waiting changes, so a failing target delays no other,
 //! and an idle tree costs nothing. A deposed leader's tasks may overlap with its successor's for a moment. That only

@@ -48,7 +48,7 @@ fn decrypt_all(data: &[u8], params: EncryptionParams, stored: &[u8]) -> Result<V
 fn golden_bytes_of_encrypted_content() {
     let secret = Secret([7; 32]);
     let (params, stored) = secret.content_key(&hash(b"abc")).encrypt(id(1), Codec::PLAIN, b"abc").unwrap();
-    // Recompute the bytes with plain HMAC and AES-GCM, following docs/formats/encryption.md.
+    // Recompute the bytes with plain HMAC and AES-GCM, following docs/formats/other.md.
     let hmac = |key: &[u8], text: &[&[u8]]| -> [u8; 32] {
         let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), &text.concat());
         tag.as_ref().try_into().unwrap()

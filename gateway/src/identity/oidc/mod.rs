@@ -1,5 +1,5 @@
 //! Tokens from external issuers (OpenID Connect). The bearer acts as the user who has the token's identity
-//! (docs/design/access-control.md).
+//! (docs/design/tenants.md).
 //!
 //! The gateway verifies such a token itself, with keys fetched from the issuer. This yields an [`Identity`]
 //! and an expiry. The filer looks the identity up like an API key, so it still decides who the caller is and

@@ -1,4 +1,4 @@
-//! Rules that map a token's claims to a tenant and groups (docs/pod-identities.md). Does no I/O.
+//! Rules that map a token's claims to a tenant and groups (docs/guides/users.md). Does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Finds the address and scheme of a request's client, which may be behind proxies (docs/operations/proxy.md).
+//! Finds the address and scheme of a request's client, which may be behind proxies (docs/operations/network.md).
 //!
 //! `Forwarded` and `X-Real-IP` are never a source, because proxies that do not set them pass on the client's.
 //!

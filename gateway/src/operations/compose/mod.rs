@@ -1,4 +1,4 @@
-//! Server-side copy, concatenation, append and overwrite (docs/design/large-files.md).
+//! Server-side copy, concatenation, append and overwrite (docs/design/contents.md).
 //!
 //! Each builds a new manifest from ranges of existing files and new bytes. Whole chunks in the same tree gain
 //! a reference, and no data moves. Partial chunks are read and stored again. Between trees all data is

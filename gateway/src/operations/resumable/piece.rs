@@ -25,7 +25,7 @@ use crate::transfer::ingest::large::{BodyIngest, rejected_bytes};
 /// Returns `invalid_argument` if the number is out of range, and `upload_conflict` for a sequential upload.
 pub(crate) fn piece_bounds(upload: &Upload, number: u64) -> Result<(u64, u64), Failure> {
     let Some(piece_bytes) = upload.piece_bytes.map(u64::from) else {
-        let message = "this upload is sequential and has no numbered chunks; see docs/uploads.md";
+        let message = "this upload is sequential and has no numbered chunks; see docs/guides/uploads.md";
         return Err(Failure::new(ErrorCode::UploadConflict, message));
     };
     let size = upload.size.unwrap_or(FILE_BYTES_MAX);

@@ -1,4 +1,4 @@
-//! The routes that create and serve presigned URLs and narrow tokens (docs/design/sharing.md).
+//! The routes that create and serve presigned URLs and narrow tokens (docs/design/tenants.md).
 //!
 //! The signature is in the query, because paths are logged.
 //!

@@ -1,4 +1,4 @@
-//! Admits the visitors of a public link that may have a password (docs/design/sharing.md).
+//! Admits the visitors of a public link that may have a password (docs/design/tenants.md).
 //!
 //! The proof of a password is a signed cookie for one link. Any gateway can verify it, and browsers send it for images,
 //! players and downloads. A proof in the URL would be copied with it. Each request still checks the link's row.

@@ -1,5 +1,5 @@
 //! Stores an upload's data again in the chunks that a PUT would make, so that equal files are deduplicated
-//! whatever their part sizes (docs/design/s3.md). The upload stays intact until the command that publishes it.
+//! whatever their part sizes (docs/design/gateway.md). The upload stays intact until the command that publishes it.
 //!
 //! A part's offset in the object is unknown until completion, so its chunks may differ from those that a PUT would
 //! make, and would not be deduplicated with them.

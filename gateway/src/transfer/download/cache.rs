@@ -1,4 +1,4 @@
-//! A cache of the needles that clients read repeatedly (docs/design/gateway-and-rpc.md). It holds the stored bytes,
+//! A cache of the needles that clients read repeatedly (docs/design/gateway.md). It holds the stored bytes,
 //! still compressed and encrypted, and is consulted only after the filer has authorised the read.
 //!
 //! - An entry belongs to one copy and one access key. Otherwise a tenant could upload a guessed file, wait until the

@@ -1,4 +1,4 @@
-//! Content-defined chunking: FastCDC with a table derived from a secret (docs/design/large-files.md).
+//! Content-defined chunking: FastCDC with a table derived from a secret (docs/design/contents.md).
 //!
 //! A hash rolls over the last 64 bytes, and a chunk ends where the hash is below a threshold. The threshold
 //! is lower before [`CDC_TARGET_BYTES`] than after it, so most chunks are close to that size. Boundaries

@@ -1,4 +1,4 @@
-//! Verifies a stored copy before a write relies on it instead of the client's bytes (docs/design/losses.md). The
+//! Verifies a stored copy before a write relies on it instead of the client's bytes (docs/design/recovery.md). The
 //! client may delete those once the write has succeeded.
 //!
 //! To verify a copy, the gateway has all replicas read the needle and check its checksums. No data returns to the

@@ -1,5 +1,5 @@
 //! Plans *salvages*, which remove old data that may hold needles that a volume's members lack: a stale file, or foreign
-//! shards. See docs/design/replication.md.
+//! shards. See docs/design/volumes.md.
 //!
 //! Each member in turn is repaired in place, with the old data as a further source. That data is deleted once all have
 //! reported success. Its server never joins the volume, so it may be read-only, full or draining.

@@ -1,6 +1,6 @@
 //! Plans automatic repair. A *pass* walks the survey's queue, least redundant volumes first, and decides for
 //! each whether a [repair](crate::plan::repair()) starts now. It runs in steps of bounded work, between which the
-//! leader releases its locks. See docs/design/replication.md.
+//! leader releases its locks. See docs/design/volumes.md.
 //!
 //! A repair waits for a busy target rather than use a worse zone or rack. Each absent member has its own delay,
 //! which a new leader restarts. If the member returns, the copy is cancelled. In a cluster on one machine, a mass

@@ -1,5 +1,5 @@
 //! The stripes of erasure-coded volumes: their index, their adoption and their deletion.
-//! See docs/design/erasure-coding.md.
+//! See docs/design/volumes.md.
 //!
 //! If no index is intact, one is restored from the data shards, and deleted needles return as orphans. The restored
 //! index counts as complete, so a volume is coded only from a complete replica. After a loss of the masters, the

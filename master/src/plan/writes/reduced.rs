@@ -1,6 +1,6 @@
 //! Creates reduced volumes, which start with fewer members than their replica count, while missing servers prevent
 //! full ones. They are sealed once a full volume is writable, and repair then adds the other replicas. See
-//! docs/design/replication.md.
+//! docs/design/volumes.md.
 //!
 //! - The masters create reduced volumes only if missing servers are the reason why no tier can take a full volume.
 //!   Such a server has been silent for 3 s, has a disk that does not respond, or is suspected and has failed a new

@@ -160,7 +160,7 @@ async fn interop_histories_are_linearizable_while_nodes_and_filers_fail() {
     let mut database = Database::start();
     let url = database.nodes.database().replace("user=root", "user=haystore");
     let name = url.rsplit('=').next().unwrap();
-    // The setup of docs/distributed.md.
+    // The setup of docs/operations/databases.md.
     for statement in [
         "CREATE USER haystore",
         &format!("GRANT ALL ON DATABASE {name} TO haystore"),

@@ -55,7 +55,7 @@ fn is_intact(dir: &Path, pattern: &Pattern) -> bool {
     })
 }
 
-/// Returns the saved position of the scrub in progress (see docs/formats/volume.md).
+/// Returns the saved position of the scrub in progress (see docs/formats/volumes.md).
 fn saved_scrub_offset(dir: &Path) -> Result<u64, String> {
     let at =
         |path: PathBuf| Some(u64::from_le_bytes(std::fs::read(path).ok()?.get(32..40)?.try_into().ok()?));

@@ -1,4 +1,4 @@
-//! Web applications on other origins, and the nginx configuration of docs/operations/proxy.md.
+//! Web applications on other origins, and the nginx configuration of docs/operations/network.md.
 
 use std::fs;
 use std::time::Duration;

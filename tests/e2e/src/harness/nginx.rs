@@ -9,7 +9,7 @@ use super::{
     Api, ChildGuard, CommandOutput, eventually, free_address, hay, root, self_signed, system_command,
 };
 
-/// nginx with the configuration of docs/operations/proxy.md, which serves gateways below `/store`.
+/// nginx with the configuration of docs/operations/network.md, which serves gateways below `/store`.
 pub struct Proxy {
     _nginx: ChildGuard,
     dir: tempfile::TempDir,

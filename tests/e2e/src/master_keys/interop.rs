@@ -10,7 +10,7 @@ use super::vault::{ROOT_TOKEN, Vault};
 use super::{assert_unusable, assert_usable, run, start, wait_for_log};
 use crate::harness::Server;
 
-/// The policy that docs/encryption.md asks for.
+/// The policy that docs/operations/keys.md asks for.
 const POLICY: &str = r#"
 path "transit/encrypt/haystore" { capabilities = ["update"] }
 path "transit/decrypt/haystore" { capabilities = ["update"] }

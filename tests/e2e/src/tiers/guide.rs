@@ -1,4 +1,4 @@
-//! Runs the examples of `docs/tiering.md` exactly as the page shows them.
+//! Runs the examples of `docs/operations/tiers.md` exactly as the page shows them.
 
 use std::process::{Command, Stdio};
 

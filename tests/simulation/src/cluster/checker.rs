@@ -203,7 +203,7 @@ enum ReadFailure {
 }
 
 /// Returns the members that must serve every acknowledged needle: the complete ones or, if the last of those
-/// lost its disk, those that were catching up from it (see docs/design/replication.md).
+/// lost its disk, those that were catching up from it (see docs/design/volumes.md).
 fn readable_members<'a>(world: &World, info: &'a VolumeInfo) -> Vec<&'a VolumeMember> {
     let complete_members = complete_members(world, info);
     if !complete_members.is_empty() {

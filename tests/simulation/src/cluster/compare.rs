@@ -115,7 +115,7 @@ pub fn check_nothing_lost(world: &World, before: &NeedlesByReplica) {
 
 /// Returns the needle names of a volume's healthy replicas: those that are writable and, as far as their
 /// servers know, complete. Other replicas catch up or are rebuilt during the repair and are not used as
-/// sources (see docs/design/replication.md). A needle that only they hold was never acknowledged, since
+/// sources (see docs/design/volumes.md). A needle that only they hold was never acknowledged, since
 /// acknowledged needles are on every healthy replica.
 pub fn healthy_replica_needles(world: &World, info: &VolumeInfo) -> NeedlesByReplica {
     let is_healthy = |member: &&VolumeMember| healthy_needle_count(world, member.node, info.id).is_some();

@@ -459,7 +459,7 @@ async fn unresolved_rewrite_does_not_fail_the_repair_of_another() {
     assert!(report.findings.iter().any(|finding| finding.file == "00000008.anew.vol" && finding.fixed));
 }
 
-/// Follows docs/formats/volume.md after a crash that left the new data file with the old state.
+/// Follows docs/formats/volumes.md after a crash that left the new data file with the old state.
 #[tokio::test]
 async fn half_finished_switch_without_its_state_can_be_repaired() {
     let dir = prepared_directory(false).await;

@@ -1,4 +1,4 @@
-//! Keeps one version of the source readable while it is copied (docs/http-open-files.md).
+//! Keeps one version of the source readable while it is copied (docs/reference/http.md).
 //!
 //! If the source's version is replaced before it has been read, the client opens a handle and copies the version that
 //! this holds. A replaced version counts against the source's quota from the first renewal, after a minute. If the

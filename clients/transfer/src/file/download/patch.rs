@@ -1,4 +1,4 @@
-//! Makes a changed chunk from blocks of the local base and fetched bytes (docs/design/transfers.md).
+//! Makes a changed chunk from blocks of the local base and fetched bytes (docs/design/contents.md).
 //!
 //! A *patch* lists where each part of one chunk comes from. It is only a guess until the chunk's hash confirms it.
 

@@ -1,4 +1,4 @@
-//! Uploads only the chunks and blocks of a large file that its base does not have (docs/design/transfers.md).
+//! Uploads only the chunks and blocks of a large file that its base does not have (docs/design/contents.md).
 //!
 //! The changed ranges travel as one resumable upload. The upload declares a SHA-256 of zeros, so it cannot be completed
 //! as a file. One request then publishes the file, and the client aborts the upload.

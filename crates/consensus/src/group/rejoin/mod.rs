@@ -159,8 +159,7 @@ impl GroupStatus {
 }
 
 const KEEPS_FILES: &str = "keeps its files, and fetches the metadata again";
-const START_OTHERS: &str =
-    "Start them; if a majority is lost or corrupt, see docs/operations/disaster-recovery.md";
+const START_OTHERS: &str = "Start them; if a majority is lost or corrupt, see docs/operations/recovery.md";
 
 /// Returns `None` if the member never had a group id, as after a restore. No group then has its data.
 fn former_member(disk: &SharedDisk, config: &GroupConfig) -> Result<Option<FormerMember>, StartError> {

@@ -1,5 +1,5 @@
 //! Decides, without I/O, which of the records found at startup form the log, and what the unreadable ones
-//! mean (docs/design/consensus.md).
+//! mean (docs/design/metadata.md).
 //!
 //! Corruption of acknowledged entries can look like a torn tail. Any of these proves that an unreadable entry had
 //! been synced:

@@ -9,7 +9,7 @@
 //! Each use of the file gets a random salt. Salt + generation (modulo 2^64) is the segment's *mark*, which
 //! every record carries. Records contain client data, and the file's previous contents remain after the last
 //! record. A client that does not know the salt cannot make such data look like a record
-//! (docs/design/consensus.md).
+//! (docs/design/metadata.md).
 //!
 //! Format 1 has no salt and is zero from offset 44, so its mark is the easily guessed generation. Such
 //! segments are read but never appended to.

@@ -74,7 +74,7 @@ pub(crate) struct Shared {
     pub(crate) committed: Mutex<Option<LogId>>,
     /// Whether no other member has, or is about to receive, entries of this log. Only then does `async`
     /// durability skip the sync on append, because entries that others hold must not be lost here
-    /// (docs/design/consensus.md). Set at the end of startup, and cleared by the first membership entry with
+    /// (docs/design/metadata.md). Set at the end of startup, and cleared by the first membership entry with
     /// other members.
     pub(crate) is_alone: AtomicBool,
     pub(crate) counters: LogCounters,

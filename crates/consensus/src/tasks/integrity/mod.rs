@@ -1,4 +1,4 @@
-//! Detects and repairs damage to a running member's files (docs/design/integrity.md).
+//! Detects and repairs damage to a running member's files (docs/design/metadata.md).
 
 mod compact;
 mod recovery_copy;

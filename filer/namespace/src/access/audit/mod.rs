@@ -1,5 +1,5 @@
 //! The audit log. The command that performs an action also writes its record, so no action goes unrecorded on
-//! any engine or after any crash (docs/design/access-control.md).
+//! any engine or after any crash (docs/design/tenants.md).
 //!
 //! [`hay_common::audit`] defines the records and their hash chains.
 //!

@@ -1,5 +1,5 @@
 //! Looks up the names of the tenants and actors in a page of the audit log, as far as the reader may know
-//! them (docs/design/access-control.md).
+//! them (docs/design/tenants.md).
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,5 +1,5 @@
 //! The permission decision cache. Decisions are cached per directory, because a caller
-//! that reads one file usually reads others in the same directory (docs/design/access-control.md).
+//! that reads one file usually reads others in the same directory (docs/design/tenants.md).
 //!
 //! Denials, expiring grants and users' access to shared namespaces yield no cached decision. This cache and that of
 //! rows are invalidated before a commit is written, because validating them on use would repeat the lookups. Any change

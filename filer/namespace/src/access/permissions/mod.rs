@@ -1,5 +1,5 @@
 //! Permissions: the access that tenants grant in their trees, stored as relationship tuples
-//! (docs/design/access-control.md).
+//! (docs/design/tenants.md).
 //!
 //! A tuple names an entry by its permanent id. A renamed file therefore keeps its grants, and a new entry at
 //! a deleted entry's path has none.

@@ -1,4 +1,4 @@
-//! Which snapshots and trash items a caller's grants open (docs/design/undo.md).
+//! Which snapshots and trash items a caller's grants open (docs/design/contents.md).
 //!
 //! A grant opens a saved set only if it gave the caller access to the files when they were saved, or if an owner has
 //! included earlier sets. Checks on the files of the tree do not come here.

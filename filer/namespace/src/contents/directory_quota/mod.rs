@@ -1,4 +1,4 @@
-//! The quotas of directories (docs/design/quotas-and-usage.md). Quotas do not nest, so at most one covers a path.
+//! The quotas of directories (docs/design/tenants.md). Quotas do not nest, so at most one covers a path.
 //!
 //! A quota's row has an exact counter of the logical bytes of its files, noncurrent versions, multipart uploads and
 //! resumable uploads. The trash and snapshots count only for the tenant. So do the chunks of a request that is still in

@@ -1,4 +1,4 @@
-//! Metadata for encryption at rest (docs/design/encryption.md): policies, secrets and wrapped keys.
+//! Metadata for encryption at rest (docs/design/tenants.md): policies, secrets and wrapped keys.
 //!
 //! The filer never sees an unwrapped key or the plaintext of an encrypted content. It stores the
 //! per-directory policies and the secrets, wrapped by master keys, from which content keys are derived. It

@@ -38,7 +38,7 @@ pub(super) fn ensure_secret(
         Some(key) => refuse(ErrorCode::InvalidArgument, format!("id {} is already in use", key.id)),
         None => refuse(
             ErrorCode::KeyUnavailable,
-            "encryption requires a master key on the gateways; see docs/encryption.md",
+            "encryption requires a master key on the gateways; see docs/operations/keys.md",
         ),
     }
 }

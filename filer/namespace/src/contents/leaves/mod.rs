@@ -1,4 +1,4 @@
-//! Manifest leaves shared between large files (docs/design/large-files.md).
+//! Manifest leaves shared between large files (docs/design/contents.md).
 //!
 //! A file starts with its chunks in its own manifest rows. After it is published, a background job
 //! deduplicates the manifest: each full leaf of its hash tree moves into a separate manifest, and the file

@@ -1,5 +1,5 @@
 //! Daily usage metering, and charging for contents that several tenants share
-//! (docs/design/quotas-and-usage.md).
+//! (docs/design/tenants.md).
 //!
 //! Each tenant's usage row holds a [`crate::rows::meter`]. Every command that changes the row advances the
 //! meter in log time, so it is exact without any sampling. Those commands do not apportion shared contents.

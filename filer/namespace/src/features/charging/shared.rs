@@ -1,5 +1,5 @@
 //! The index of contents that tenants have imported from each other. It exists on every engine
-//! (docs/design/quotas-and-usage.md).
+//! (docs/design/tenants.md).
 //!
 //! The import's commit writes a row for both tenants, and the commit in which the importer drops the content
 //! removes both. Rows are keyed by tenant, direction and hash, so each query is one range scan. The index

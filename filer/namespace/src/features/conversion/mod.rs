@@ -1,4 +1,4 @@
-//! Encrypts existing files in place (docs/design/encryption.md).
+//! Encrypts existing files in place (docs/design/tenants.md).
 //!
 //! A scan lists the *weak* copies, whose encryption is below the policy of a file that uses them. A gateway stores each
 //! again, and a command points the tenant's reference at the new copy. No entry is written, so the files keep all their

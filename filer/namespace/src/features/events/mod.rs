@@ -1,4 +1,4 @@
-//! The commands of webhooks (docs/events.md).
+//! The commands of webhooks (docs/guides/webhooks.md).
 //!
 //! The change feed is the queue. A pair of tree and target with waiting changes has a
 //! [cursor](crate::tree::event_cursors) in the tree's feed, which the filer's deliverer advances.

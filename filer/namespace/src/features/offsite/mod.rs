@@ -1,4 +1,4 @@
-//! The metadata's part in the off-site copy (docs/design/offsite.md).
+//! The metadata's part in the off-site copy (docs/design/recovery.md).
 //!
 //! To *ship* a copy is to upload its bytes to the bucket. A restored store *fetches* them back into volumes.
 

@@ -1,4 +1,4 @@
-//! OpenID Connect identities of a tenant's users (docs/design/access-control.md).
+//! OpenID Connect identities of a tenant's users (docs/design/tenants.md).
 //!
 //! An identity maps an issuer's subject to one user. The gateway verifies the external token and sends the
 //! identity's hash in place of a token hash. An identity therefore has a token row like any key. That row

@@ -1,4 +1,4 @@
-//! A tenant's users and groups (docs/design/access-control.md).
+//! A tenant's users and groups (docs/design/tenants.md).
 //!
 //! A user is a named principal that can hold keys. Unless the user manages the tenant, access to the tenant's
 //! tree comes from tuples that name the user or one of the user's groups. Ids of users and groups are never

@@ -1,4 +1,4 @@
-//! Finds the user of a verified identity, and creates it if a rule admits it (docs/design/access-control.md).
+//! Finds the user of a verified identity, and creates it if a rule admits it (docs/design/tenants.md).
 //!
 //! A rule's user is an ordinary user with one identity. That identity's issuer also names the role and the
 //! tenant, so no token reaches the user except through the rule.

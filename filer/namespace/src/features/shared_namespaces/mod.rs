@@ -1,4 +1,4 @@
-//! Shared namespaces: trees that several tenants use together (docs/design/sharing.md).
+//! Shared namespaces: trees that several tenants use together (docs/design/tenants.md).
 //!
 //! A shared namespace is a tree like a tenant's, without API keys of its own. Members have only the
 //! access that permission tuples grant them, starting with one tuple per tenant on the root. Each member has

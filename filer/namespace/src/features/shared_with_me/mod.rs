@@ -1,4 +1,4 @@
-//! Lists everything that is shared with a caller (docs/design/sharing.md).
+//! Lists everything that is shared with a caller (docs/design/tenants.md).
 //!
 //! The listing is a sequence of scans over existing rows. Each step advances a [`Position`] and yields at
 //! most one item. A page ends when it is full or its work budget is spent, and the position is its cursor.

@@ -1,5 +1,5 @@
 //! Computes which other tenants have been given access to a file. The result feeds the shared-content index
-//! on PostgreSQL (docs/design/postgresql.md) and never authorises a read.
+//! on PostgreSQL (docs/design/partitioning.md) and never authorises a read.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Sharing between tenants by reference (docs/design/sharing.md).
+//! Sharing between tenants by reference (docs/design/tenants.md).
 //!
 //! A tenant shares a file or directory and hands out the share's reference, a secret string. Another tenant
 //! imports with that reference and gets its own entries on the same copies. No bytes move, and the owner's

@@ -1,4 +1,4 @@
-//! A tenant's keys and their secrets (docs/design/access-control.md).
+//! A tenant's keys and their secrets (docs/design/tenants.md).
 //!
 //! A key has one current secret, and its previous secrets stay valid for a while after a rotation. Each
 //! secret is a bearer token, identified by its hash. It is also stored encrypted, because verifying a request

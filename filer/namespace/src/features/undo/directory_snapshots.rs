@@ -1,4 +1,4 @@
-//! Finds a present directory in the snapshots, whatever it was called then (docs/design/undo.md).
+//! Finds a present directory in the snapshots, whatever it was called then (docs/design/contents.md).
 //!
 //! The records of renames lead only from an old path to the present one. To find a present directory in a snapshot, the
 //! filer looks for its id in the set's header, at the old path of its last rename in the change feed, and among its

@@ -1,4 +1,4 @@
-//! The commands and queries of the trash, snapshots and versions (docs/design/undo.md).
+//! The commands and queries of the trash, snapshots and versions (docs/design/contents.md).
 //!
 //! An operation takes as many bounded steps as it needs. Each step is authorised.
 

@@ -1,5 +1,5 @@
 //! Resumable uploads. An upload takes several requests, through any gateway, and becomes a file in one commit
-//! (docs/design/large-files.md).
+//! (docs/design/contents.md).
 //!
 //! The received data is an ordinary manifest. References are added as chunks arrive, which protects them from
 //! garbage collection, and their bytes count against the quota. Completion does not read the manifest. The

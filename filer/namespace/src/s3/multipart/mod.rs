@@ -1,4 +1,4 @@
-//! Multipart uploads (docs/design/s3.md).
+//! Multipart uploads (docs/design/gateway.md).
 //!
 //! A part holds references to its content, as an entry does. Completion gives the object references of its
 //! own, so releasing or replacing a part can never affect an object. Closing an upload takes its bytes off

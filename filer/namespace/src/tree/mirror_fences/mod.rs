@@ -1,4 +1,4 @@
-//! Enforces the fences of mirrors' targets (docs/design/failover.md).
+//! Enforces the fences of mirrors' targets (clients/transfer/src/failover/mod.rs).
 //!
 //! At the end of a client's command, its change-feed records are compared with the tree's fences, and a refusal
 //! rolls the command back. An operation that changes an entry without a record must check it itself.

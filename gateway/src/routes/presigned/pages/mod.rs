@@ -1,4 +1,4 @@
-//! The pages that a browser gets for a link (docs/design/sharing.md).
+//! The pages that a browser gets for a link (docs/design/tenants.md).
 //!
 //! - Only a navigation gets a page: a `GET` without `Range` that accepts `text/html`, and whose `Sec-Fetch` headers
 //!   describe a top-level document. Over plain HTTP, browsers omit those headers, so `Upgrade-Insecure-Requests`

@@ -2,7 +2,7 @@
 //! it left.
 //!
 //! The crash points are found by scanning the source for lines that modify the disk
-//! (docs/design/volume-store.md). The test fails if no scenario in [`scenarios`] was killed at one of
+//! (docs/design/volumes.md). The test fails if no scenario in [`scenarios`] was killed at one of
 //! them.
 
 use std::collections::BTreeSet;
