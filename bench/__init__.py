@@ -1,1 +1,1 @@
-"""Compares Haystore with other stores under wrk. `make bench` runs it; docs/reference/benchmarks.md gives the method."""
+"""Compares Haystore with other stores under wrk. `make bench` runs it; see docs/reference/benchmarks.md."""

@@ -1,4 +1,4 @@
-"""The tables of distance and of edits: each system's own client uploads files through a relay, and downloads them again.
+"""The tables of distance and of edits: each system's own client uploads files through a relay, and downloads them.
 
 - The large file is edited, uploaded over its previous version, and downloaded over a copy of that version.
   The edits accumulate. The small files go to an empty directory. Every download is compared with its source,

@@ -3,7 +3,7 @@
 #
 #   scripts/cargo-quick.sh test -p hay-needle --lib
 #
-# CONTRIBUTING.md explains the settings.
+# CONTRIBUTING.md compares the build profiles.
 set -eu
 cd "$(dirname "$0")/.."
 . scripts/common.sh

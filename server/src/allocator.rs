@@ -1,4 +1,4 @@
-//! The memory allocators (docs/design/gateway.md).
+//! The memory allocators.
 //!
 //! The binary chooses the allocator of the Rust code. RocksDB and the other C libraries keep the system's allocator.
 

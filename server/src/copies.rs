@@ -1,4 +1,5 @@
-//! What the file system shows about whether a directory is a copy. The buckets decide the rest (docs/design/volumes.md).
+//! What the file system shows about whether a directory is a copy. The buckets decide the rest
+//! (docs/design/volumes.md).
 
 use std::fs;
 use std::io;

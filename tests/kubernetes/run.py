@@ -1,9 +1,8 @@
-"""Runs the Kubernetes test. `make test-kubernetes` calls this.
+"""Runs the Kubernetes test. `make test-kubernetes` calls this."""
 
-Clients write and read over HTTPS during the scenarios of scenarios.py, and retry only on a closed kept-alive
-connection. Every acknowledged write is read back. Upgrades, key rotation, drains and scaling must fail no
-request. HAY_KEEP=1 leaves the cluster running, for `python3 -m cluster` in this directory to operate or remove.
-"""
+# Clients write and read over HTTPS during the scenarios of scenarios.py, and retry only on a closed kept-alive
+# connection. Every acknowledged write is read back. Upgrades, key rotation, drains and scaling must fail no
+# request. HAY_KEEP=1 leaves the cluster running, for `python3 -m cluster` in this directory to operate or remove.
 
 import argparse
 import os

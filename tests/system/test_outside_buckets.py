@@ -1,4 +1,4 @@
-"""The cold tier and the off-site copy with buckets that throttle, lack features or rotate keys (docs/operations/tiers.md)."""
+"""The cold tier and the off-site copy with buckets that throttle, lack features or rotate keys."""
 
 import base64
 import json

@@ -1,4 +1,4 @@
-"""Copies of a store leave its buckets alone, and the store itself keeps them (docs/operations/tiers.md#copies-of-a-store)."""
+"""Copies of a store leave its buckets alone, and the store itself keeps them (docs/operations/tiers.md)."""
 
 import json
 import os

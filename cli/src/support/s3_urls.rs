@@ -8,7 +8,7 @@ use hay_http_client::remote::RemotePath;
 
 const SCHEME: &str = "s3://";
 
-/// Stored names use this character and the next ones to escape keys (docs/design/gateway.md).
+/// Stored names use this character and the next ones to escape keys (`filer/namespace/src/schema/path/escape.rs`).
 const FIRST_ESCAPE: char = '\u{10FFFC}';
 
 /// Returns `BUCKET/KEY` if `text` is an S3 URL.

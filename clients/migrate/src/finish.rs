@@ -4,8 +4,7 @@
 //! found nothing to do. No pass follows, because lifecycle rules and keys may then change the objects.
 //!
 //! The copies to lock come from the listings, because the version map may be lost or outdated. A key that only the
-//! target lists gets no lock, and needs `--allow-incomplete`. Locks are set before lifecycle rules, which would
-//! otherwise delete old versions at once. Bucket policies come last, because a `Deny` also binds the migration.
+//! target lists gets no lock, and needs `--allow-incomplete`.
 
 use hay_metadata::s3::SettingKind;
 

@@ -3,7 +3,6 @@
 //! - An archive has no GET form, because that would need a token in the URL.
 //! - A page's `withheld` reveals no more than a listing. It is `prefix` for a change in a directory that the caller
 //!   may not list, and always `prefix` if the caller may not list that.
-//! - Webhooks report an update of user metadata as a copy, and ignore a change of tags, ACL or lock.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,6 @@
 //! The fence of a mirror's target.
 //!
-//! - A fence names a run and not a key, so other programs can share the mirror's key, and the key can be replaced.
-//! - The check is a part of the commit. Other writers may create the parent directories of paths that are not fenced.
+//! Other writers may create the parent directories of paths that are not fenced.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -4,13 +4,7 @@
 //! taken. That gain is set against the time spent compressing. Once the balance is negative, the network is waiting
 //! for the CPU, and compression pauses. Links and data change, so it is tried again after the pause.
 //!
-//! In detail:
-//!
-//! 1. The gateway reports the time of its own work. The rest of a request's duration is the network's.
-//! 2. From that, the client estimates how long the saved bytes would have taken, and subtracts twice the time of
-//!    compressing.
-//! 3. It keeps a balance of these gains, of up to 250 ms. When that is used up, it stops compressing for 1 s, and each
-//!    further time for twice as long, up to 32 s. If a gateway declines a request, it stops for 32 s at once.
+//! The gateway reports the time of its own work, so the rest of a request's duration is the network's.
 
 use std::time::Duration;
 

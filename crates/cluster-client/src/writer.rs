@@ -6,10 +6,8 @@
 //! When all disks are full but demotion (moving volumes to a colder tier) is freeing space, a write waits
 //! instead of failing.
 //!
-//! A slow append is hedged: the writer also sends it to other volumes, and avoids the slow server for a while. That
-//! ends as soon as the server takes part in a successful append. Otherwise a writer could soon avoid two of three
-//! servers, and with them every replicated volume. The masters likewise place volumes on a silent server again after
-//! its next heartbeat.
+//! After a hedge, the writer avoids the slow server for a while. That ends as soon as the server takes part in a
+//! successful append. Otherwise a writer could soon avoid two of three servers, and with them every replicated volume.
 //!
 //! One replicated volume may hold only half of a server's 64 MiB append buffer, so a dead replica cannot block other
 //! volumes. Eight large appends that wait for memory still fill the connection's window, and delay that gateway's other

@@ -1,9 +1,8 @@
 //! Decides whether a pool admits a request. The decision depends only on counts.
 //!
-//! Keeping part of the capacity free instead would both waste it and give a second tenant far less than half. A tenant
-//! may take four fifths of what is left of the reserve, so some remains for the next. However much a tenant's busiest
-//! key holds, its other keys can still get an eighth of the tenant's share. The holders of a key's presigned URLs and
-//! public links count as a key of their own.
+//! A pool has a reserve beyond its capacity. Keeping part of the capacity free instead would both waste it and give a
+//! second tenant far less than half. However much a tenant's busiest key holds, its other keys can still get an eighth
+//! of the tenant's share. The holders of a key's presigned URLs and public links count as a key of their own.
 
 /// A tenant may hold this many times what is left of the reserve. Each tenant therefore leaves some for the next.
 const RESERVE_FACTOR: usize = 4;

@@ -1,12 +1,12 @@
-//! Makes jemalloc the allocator of the program that links this crate (docs/design/gateway.md).
+//! Makes jemalloc the allocator of the program that links this crate.
 //!
 //! jemalloc reuses large buffers instead of returning each to the kernel. It takes minutes to compile, so no library
 //! may use this crate: the quick build leaves it out.
 //!
-//! Rust code uses jemalloc, because glibc's allocator either retains far more than it uses or faults every large buffer
-//! in again. jemalloc also starts large buffers at random page offsets. Otherwise, data copied to just after a gRPC or
-//! TLS header would lie 5 to 9 bytes further into its page than its source does. At that distance, glibc 2.36 on AMD
-//! Zen 3 copies 2 GB/s instead of 33.
+//! glibc's allocator either retains far more than it uses or faults every large buffer in again. jemalloc also starts
+//! large buffers at random page offsets. Otherwise, data copied to just after a gRPC or TLS header would lie 5 to 9
+//! bytes further into its page than its source does. At that distance, glibc 2.36 on AMD Zen 3 copies 2 GB/s
+//! instead of 33.
 
 use std::ptr::null_mut;
 
@@ -35,7 +35,7 @@ mod tests {
     use std::collections::HashSet;
 
     /// jemalloc's option `cache_oblivious` provides this. Without it, copying a buffer behind a short header in
-    /// another buffer is slow on some processors (docs/design/gateway.md).
+    /// another buffer is slow on some processors.
     #[test]
     fn large_buffers_start_at_different_offsets_in_their_pages() {
         let buffers: Vec<Vec<u8>> = (0..32).map(|_| Vec::with_capacity(256 << 10)).collect();

@@ -1,7 +1,8 @@
-//! The scan that finds the existing files to encrypt, and the gateways' background work on them (docs/design/tenants.md).
+//! The scan that finds the existing files to encrypt, and the gateways' background work on them
+//! (docs/design/tenants.md).
 //!
-//! A copy is *weak* if its encryption is below the policy of a file that uses it. A *residue* is the bytes of weak copies
-//! that have been replaced and deleted, but not yet compacted away.
+//! A copy is *weak* if its encryption is below the policy of a file that uses it. A *residue* is the bytes of weak
+//! copies that have been replaced and deleted, but not yet compacted away.
 
 use std::time::Duration;
 

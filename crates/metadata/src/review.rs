@@ -1,4 +1,4 @@
-//! The *access review*: who has access, why, and the changes by which an owner limits it (filer/namespace/src/features/review/mod.rs).
+//! The *access review*: who has access, why, and the changes by which an owner limits it.
 
 use hay_common::ids::{PrincipalId, TenantId};
 use serde::{Deserialize, Serialize};

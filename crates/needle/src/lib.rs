@@ -9,8 +9,8 @@
 //!
 //! `docs/formats/volumes.md` describes the format. Numbers are little endian and keys are big endian.
 //!
-//! CRC32C comes from the `crc32c` crate, at 23 GB/s on AMD Zen 3. Hand-written SIMD reached 39 GB/s, but 18 µs per MiB
-//! do not justify unsafe code. The `crc-fast` crate was slower without AVX-512.
+//! CRC32C comes from the `crc32c` crate, at 23 GB/s on AMD Zen 3. Hand-written SIMD reaches 39 GB/s, but 18 µs per MiB
+//! do not justify unsafe code. The `crc-fast` crate is slower without AVX-512.
 
 mod checkpoint;
 mod checksums;

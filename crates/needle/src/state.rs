@@ -3,11 +3,10 @@
 //!
 //! A *fill* copies a replica from other servers to this one.
 //!
-//! Because of its checksum, valid state files differ in at least four bits, so one flipped bit can be corrected.
-//! After worse damage, `hay fsck --repair` writes a new file, and the volume is read-only until rebuilt or
-//! compacted. Startup never writes such a file, since a backup may have the original and the epoch cannot be
-//! guessed: too low admits stale writers, and too high rejects the masters. A second state file would cost another
-//! sync or share the damage.
+//! After worse damage than one flipped bit, `hay fsck --repair` writes a new file, and the volume is read-only until
+//! rebuilt or compacted. Startup never writes such a file, since a backup may have the original and the epoch cannot be
+//! guessed: too low admits stale writers, and too high rejects the masters. A second state file would cost another sync
+//! or share the damage.
 
 use hay_common::ids::{Epoch, Incarnation, NodeId, VolumeId};
 use hay_common::model::SizeClass;

@@ -88,8 +88,7 @@ pub(crate) struct Credential {
 
 impl Credential {
     /// Returns the holder if the credential is valid at wall-clock time `now_ms`. The issuer's clock may
-    /// differ by up to [`CLOCK_SKEW_MAX`], so that a wrong clock does not stop the cluster
-    /// (docs/design/metadata.md).
+    /// differ by up to [`CLOCK_SKEW_MAX`], so that a wrong clock does not stop the cluster.
     pub(crate) fn holder(&self, now_ms: u64) -> Result<Peer, CredentialError> {
         let (skew_ms, ttl_ms) = (CLOCK_SKEW_MAX.as_millis() as u64, CREDENTIAL_TTL.as_millis() as u64);
         if now_ms >= self.expires_ms.saturating_add(skew_ms) {

@@ -3,9 +3,8 @@
 //! A caller states its number in its [credential](super::credential), which a server checks before it reads a call on
 //! any transport. Releases without a number cannot parse that credential, so they execute none of its calls.
 //!
-//! A separate header would not do: releases without a number would ignore it and execute the call, whereas they refuse
-//! a credential that they cannot parse. A refusal has the server's own number in `hay-protocol`, and one without it
-//! comes from such a release.
+//! A separate header would not do: such releases would ignore it and execute the call. A refusal has the server's own
+//! number in `hay-protocol`, and one without it comes from such a release.
 
 use std::fmt;
 

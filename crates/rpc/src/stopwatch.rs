@@ -2,8 +2,7 @@
 //!
 //! All tasks of a request share one stopwatch, which counts how many of them are in each phase: waiting for the client,
 //! admission, metadata, volumes or memory. Adding up concurrent waits would exceed the request's duration, so each
-//! instant goes to one phase, in a fixed order. The client comes first, because reading ahead for a slow client delays
-//! nothing. Memory comes last, because an upload lacks memory while its own chunks wait for a volume.
+//! instant goes to one phase, in a fixed order.
 
 use std::sync::Arc;
 use std::time::Duration;

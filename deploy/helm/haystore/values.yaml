@@ -335,7 +335,8 @@ offsite:
 # For a restore drill: no pod writes to or deletes from the buckets of tiers.cold and offsite.
 bucketsReadOnly: false
 
-# The master key: see docs/operations/keys.md. Only gateways, `server` pods and filer.restore get it. Applies to all modes.
+# The master key: see docs/operations/keys.md. Only gateways, `server` pods and filer.restore get it.
+# Applies to all modes.
 encryption:
   # A Secret with the entry `master.key`.
   existingSecret: ""
@@ -436,7 +437,8 @@ monitoring:
   serviceMonitor: {enabled: false, labels: {}}
   rules: {enabled: false, labels: {}}
   dashboard: {enabled: false, labels: {grafana_dashboard: "1"}}
-  # Writes a JSON line for every request to the standard output of the gateways or `server` pods: see docs/operations/monitoring.md.
+  # Writes a JSON line for every request to the standard output of the gateways or `server` pods.
+  # See docs/operations/monitoring.md.
   accessLog: false
   # Requests that take this long are logged. Empty for 5s.
   slowRequest: ""

@@ -3,8 +3,8 @@
 //! One thread applies all commands. It replies directly to the submitter, because the Raft library would wait for
 //! the next log sync. This is safe because only committed entries are applied.
 //!
-//! Time-ordered copy ids, or one row for a session's successive replies, would make inserts cheaper but cause
-//! conflicts on PostgreSQL. RocksDB's `SingleDelete` for old replies showed no clear gain.
+//! Time-ordered copy ids, or one row for a session's successive replies, would make inserts cheaper but cause conflicts
+//! on PostgreSQL. RocksDB's `SingleDelete` for old replies brings no clear gain.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

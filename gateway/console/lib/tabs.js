@@ -1,15 +1,14 @@
 // Shares a sign-in among the open tabs of one store.
 //
-// Tabs share a sign-in over a `BroadcastChannel`, so the token is in neither `localStorage` nor a cookie. The channel's
-// name includes the proxy's prefix, which keeps two stores in one origin apart. That is no security boundary: any
-// script in the origin can ask for the token.
+// Tabs use a `BroadcastChannel`, so the token is in neither `localStorage` nor a cookie. The channel's name includes
+// the proxy's prefix, which keeps two stores in one origin apart. That is no security boundary: any script in the
+// origin can ask for the token.
 //
 // - A new tab without a token asks, and after 100 ms takes the answer of the tab that had the focus last. Without an
 //   answer it shows the form. A busy tab's answer still counts for 30 seconds, unless the user touches the form. A tab
 //   that returns from the issuer does not ask.
 // - Signing out ends the sign-in in all of its tabs. A sign-in is identified by its start time, and `localStorage`
-//   lists the last 20 that were signed out, for tabs that the browser had unloaded. A tab whose session has ended
-//   accepts only a later sign-in, so a reload cannot continue as the user of another tab.
+//   lists the last 20 that were signed out, for tabs that the browser had unloaded.
 // - Renewal of single sign-on replaces the ticket, and an issuer may end a sign-in whose ticket is used twice. A tab
 //   therefore takes a Web Lock, asks the others for a newer ticket, renews only if that is still due, and sends them
 //   the result. Plain HTTP has no locks except on localhost. Two tabs can then renew at once, and rely on the gateway's
@@ -17,8 +16,7 @@
 // - Rotating the signed-in key without an overlap sends the new token to the other tabs. A tab whose request is
 //   rejected before the token arrives shows the form.
 // - The upload page follows the renewals and the sign-out of a sign-in that it took over in its own tab. It neither
-//   asks nor answers, because its token may come from an untrusted link. A console that continues with such a token
-//   does not answer either.
+//   asks nor answers. A console that continues with the upload page's token does not answer either.
 
 import { endSession, savedCredentials, saveCredentials, session } from './session.js';
 import { BASE, load, save } from './storage.js';

@@ -1,8 +1,7 @@
 //! The metric series of the busiest tenants. All others share one set.
 //!
-//! Only authenticated tenants get metric series, and at most 100 on a gateway. Beyond that, a new tenant displaces one
-//! that is less than half as busy, which keeps the set stable. These series are rendered separately, because the
-//! library that records the other metrics cannot remove a series.
+//! Only authenticated tenants get metric series, and at most 100 on a gateway. These series are rendered separately,
+//! because the library that records the other metrics cannot remove a series.
 
 use hay_cluster_client::filer::activity::{ActivityRow, Counts, Sender};
 use metrics::counter;

@@ -3,9 +3,8 @@
 //! A request adds to its tenant's counter in the gateway's memory when it ends, because only its status shows whether
 //! it is free.
 //!
-//! A report has the random id of the gateway's process and a sequence number, and the gateway repeats it unchanged
-//! until it is confirmed. The filer stores the last number for as long as the daily records. A session would not do,
-//! because it can expire during an outage.
+//! A report has the random id of the gateway's process and a sequence number. The filer stores the last number for as
+//! long as the daily records. A session would not do, because it can expire during an outage.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;

@@ -3,8 +3,7 @@
 //! The attempts for one link from one client address form a queue. A wrong one delays the next by a fixed time, so
 //! no number of them locks the link.
 //!
-//! An IPv6 address counts by its /64. A gateway remembers a fast digest of the right password, but compares it only
-//! after the delay; otherwise the lack of a quick reply would answer each guess.
+//! An IPv6 address counts by its /64.
 //!
 //! Without `--trusted-proxies`, a keyed hash of the last forwarded address selects one of 16 queues of the peer. A
 //! guesser behind a proxy occupies one, and a client that forges the header gets at most 16 guesses a second.

@@ -10,9 +10,6 @@
 //!
 //! A single server's default schedule, and any schedule under `--begin-empty`, skips a store without contents. The
 //! backup of an empty store that an operator starts for a recovery would otherwise be the newest.
-//!
-//! Backups expire in log time, which lags after a long downtime. If they pile up meanwhile, the schedule releases
-//! the oldest one that has expired by the wall clock.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -8,10 +8,6 @@
 //!
 //! Spill files leave 64 MiB free above the free-space reserve, and beyond their first GiB take at most half of the
 //! usable space. Each body has its own file, because one large file would need an allocator.
-//!
-//! A slow client's file is given to the disk every 256 KiB. Linux would otherwise write hundreds of megabytes at once,
-//! and every sync would wait behind them. A fast client's file is usually deleted before it is written. The early
-//! write-back trades a little latency for fewer stalls.
 
 mod cipher;
 mod closer;

@@ -1,8 +1,7 @@
 //! Stores the parts of a metadata backup in volumes. Gateways do this because only they can encrypt.
 //!
-//! The parts go to the volumes for large contents, which have few needles to scan. Recording the location with the
-//! masters would not do, because their state may be lost too. A fixed needle key would be reused, so a repeated
-//! delete could hit a newer backup.
+//! Recovery finds the parts by scanning the volumes. Recording their location with the masters would not do, because
+//! their state may be lost too. A fixed needle key would be reused, so a repeated delete could hit a newer backup.
 
 use bytes::Bytes;
 use hay_api as api;

@@ -4,7 +4,7 @@
 //! resulting hash, so the outcome is that of an upload.
 //!
 //! Chunks of the upload, and of a base that the new file replaces, already count against the quota. The new manifest
-//! gets *credit* for them until its commit (docs/design/tenants.md).
+//! gets *credit* for them until its commit.
 //!
 //! - Only a readable file gives credit, and only if the base has its ETag. The caller then knows these chunks, so a
 //!   refusal reveals nothing about the tenant's other contents.

@@ -8,9 +8,8 @@
 //!
 //! The filer collects the new copy of a refused single-chunk file, so the gateway appends that chunk again from memory.
 //!
-//! The search is bounded. The gateway checks six names, all at once, so that latency does not reveal how many are
-//! taken. If none is free, or after two lost races, it takes a random number below 10¹², which a visitor cannot occupy
-//! beforehand.
+//! If none of six names is free, or after two lost races, the gateway takes a random number below 10¹², which a visitor
+//! cannot occupy beforehand.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! The browser upload page. It is static and needs no authentication: it calls the API with the token that
-//! the user enters (docs/design/contents.md).
+//! The browser upload page. It is static and needs no authentication: it calls the API with the token that the user
+//! enters.
 //!
 //! `/ui/upload` keeps its token in `sessionStorage`; a cookie would require CSRF protection on every route. Stored
 //! files cannot run as pages of the gateway's origin, because they need a token in a header and are sandboxed. Serving

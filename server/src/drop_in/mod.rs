@@ -1,5 +1,5 @@
-//! The drop-in mode for MinIO (docs/guides/from-minio.md): called by the name `minio`, the program takes MinIO's command line and
-//! variables, and runs `hay server`.
+//! The drop-in mode for MinIO (docs/guides/from-minio.md): called by the name `minio`, the program takes MinIO's
+//! command line and variables, and runs `hay server`.
 //!
 //! `command_line`, `variables` and `translate` do no I/O. `data_directory` only reads.
 

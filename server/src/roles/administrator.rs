@@ -4,9 +4,9 @@
 //! therefore derived from the cluster key, so all filers agree on it without coordination. The file is
 //! written once the token is registered.
 //!
-//! A holder of the cluster key can act as a filer anyway. Filers never overwrite the file. The alternatives were to
-//! write it on one filer only, or to replicate a secret. A single `hay server` and `--new-token` use random tokens. The
-//! first token is registered only with the first tenant, so a restart cannot revive it.
+//! A holder of the cluster key can act as a filer anyway. Filers never overwrite the file. A single `hay server` and
+//! `--new-token` use random tokens. The first token is registered only with the first tenant, so a restart cannot
+//! revive it.
 
 use std::path::PathBuf;
 use std::sync::Arc;

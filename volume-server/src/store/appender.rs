@@ -1,9 +1,8 @@
 //! The single writer thread of a volume. It performs group commit: collects the queued appends, writes and
 //! syncs once, updates the index and replies.
 //!
-//! On ext4 and XFS, a batch in preallocated space uses `RWF_DSYNC`, because `fdatasync` would also wait for
-//! background preallocation. Otherwise write and sync are separate, to distinguish a full disk from an
-//! unrecoverable failed sync.
+//! On ext4 and XFS, a batch in preallocated space uses `RWF_DSYNC`, because `fdatasync` would also wait for background
+//! preallocation.
 //!
 //! Filling the page cache would dominate a large write's CPU time. On ext4 and XFS, synced appends of 1 MiB or more
 //! of large contents therefore use `O_DIRECT`, unless the 17 MiB of aligned buffers that all volumes share are in

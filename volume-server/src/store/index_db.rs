@@ -9,8 +9,8 @@
 //! checkpoints. After a database error, appends, deletes and lookups whose result could be wrong fail until a
 //! restart.
 //!
-//! LevelDB is the C++ library, because rusty-leveldb 4.0.2 returned stale values, missed rows, ignores table errors
-//! and never syncs.
+//! LevelDB is the C++ library, because rusty-leveldb 4.0.2 returns stale values, misses rows, ignores table errors and
+//! never syncs.
 
 use std::io;
 use std::path::{Path, PathBuf};

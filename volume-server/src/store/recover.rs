@@ -12,9 +12,8 @@
 //! values and the first record header verifies with that incarnation. The volume then accepts no appends, and
 //! compaction rewrites it.
 //!
-//! An unreadable file makes only its own volume unavailable, until the next startup. After a failed write or sync,
-//! the volume stays read-only across restarts until it is rebuilt; a sync is never retried. A full disk is not such
-//! a failure: the partial write is truncated.
+//! After a failed write or sync, the volume stays read-only across restarts until it is rebuilt; a sync is never
+//! retried. A full disk is not such a failure: the partial write is truncated.
 
 use std::io::{self, IoSlice};
 use std::path::Path;

@@ -6,9 +6,8 @@
 //!
 //! Deletes do not change an index. One index for each volume would have to be rewritten by several servers.
 //!
-//! A server writes the index before the object, and again once new masters confirm it as a member, so adoption
-//! passes objects on. Objects from older releases get an owner before their stubs are released. A stale stub file
-//! is kept while it points to other masters' objects.
+//! A server writes the index before the object, and again once new masters confirm it as a member, so adoption passes
+//! objects on.
 
 use std::collections::{BTreeMap, BTreeSet};
 

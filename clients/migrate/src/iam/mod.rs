@@ -4,10 +4,10 @@
 //! that cover this policy. Where the two stores cannot agree, the key gets less access, and a note reports
 //! that.
 //!
-//! Groups keep their members, but get no grants. A policy cannot be translated if it has the wildcard `?`, a
-//! variable other than `${aws:username}` and `${aws:userid}`, a condition that means something else here, or more
-//! than 20 KiB afterwards. Nor can it if a service account's pattern overlaps its user's only in part. No migrated
-//! key can store an ACL, because that would publish what MinIO kept private.
+//! A policy cannot be translated if it has the wildcard `?`, a variable other than `${aws:username}` and
+//! `${aws:userid}`, a condition that means something else here, or more than 20 KiB afterwards. The same holds if a
+//! service account's pattern overlaps its user's only in part. No migrated key can store an ACL, because that would
+//! publish what MinIO kept private.
 
 mod actions;
 mod conditions;

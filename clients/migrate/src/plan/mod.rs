@@ -1,7 +1,4 @@
 //! Decides how the target's versions of one key become equal to the source's.
-//!
-//! A version can be added only on top, so those that follow a missing one are copied again. If the current version
-//! of a key is left out, so is the whole key. A folder marker keeps only its current version.
 
 pub(crate) mod parts;
 #[cfg(test)]

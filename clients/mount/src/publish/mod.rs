@@ -6,11 +6,10 @@
 //! | Small, or new and within one chunk | `PUT` with the whole file |
 //! | Any other | Concatenation of stored ranges and of the changes, which an upload has |
 //!
-//! With `O_EXCL` or without `O_TRUNC`, a conditional `PUT` of an empty placeholder precedes the first commit,
-//! because the result of the `open` depends on whether the file exists. With `O_APPEND`, the `PATCH` has no
-//! precondition, so appends by several clients do not conflict. If a concatenation would have too many parts, the
-//! shortest unchanged ranges are uploaded too. If the quota cannot hold both the upload and a wholly new file, the
-//! mount aborts the upload and sends one `PUT`.
+//! With `O_EXCL` or without `O_TRUNC`, a conditional `PUT` of an empty placeholder precedes the first commit, because
+//! the result of the `open` depends on whether the file exists. With `O_APPEND`, the `PATCH` has no precondition, so
+//! appends by several clients do not conflict. If a concatenation would have too many parts, the shortest unchanged
+//! ranges are uploaded too.
 
 mod attempt;
 mod plan;

@@ -24,9 +24,9 @@
 //! A run writes only what its fence selects. A copy in transit therefore cannot overwrite a write that was acknowledged
 //! after a release or a promotion. The mirror reads the fence only to learn why it must stop.
 //!
-//! The commands keep no local state. A fence has its role, the mirror's user, source and patterns, and an id that names
-//! the directory's snapshot. A repeated command therefore finds its snapshot, and reports the same writes although it
-//! has overwritten them. A source that was released may have accepted writes, so it gets a new id and a new snapshot.
+//! A fence has its role, the mirror's user, source and patterns, and an id that names the directory's snapshot. A
+//! repeated command therefore finds its snapshot, and reports the same writes although it has overwritten them. A
+//! source that was released may have accepted writes, so it gets a new id and a new snapshot.
 //!
 //! Each change of a fence is conditional on its revision, and so is a claim. A command fails if another has changed the
 //! fence since it was read.

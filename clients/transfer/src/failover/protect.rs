@@ -1,9 +1,6 @@
 //! Sets and removes the fence of a directory outside a failover.
 //!
-//! `protect` compares twice. It first asks about the differing files without changing anything, so that naming the
-//! wrong directory stops no writer. It then sets `protecting`, and asks about the writes that arrived meanwhile. A
-//! refusal restores the previous fence. After a crash, the directory stays read-only until the command is repeated, or
-//! it is released.
+//! After a crash in `protect`, the directory stays read-only until the command is repeated, or it is released.
 
 use hay_api::{FenceRole, FenceSettings};
 

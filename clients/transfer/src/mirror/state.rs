@@ -1,9 +1,9 @@
 //! The state file of a following mirror. A start compares everything, so no change depends on the saved cursor. The cursor
 //! reveals a source that was restored, and the renames since the last run.
 //!
-//! Every start runs a full comparison. That costs two listings, but needs no durable backlog. The cursor can therefore
-//! be saved before its changes are applied. Saving it afterwards would replay renames after a crash, and a replayed
-//! rename can move the wrong entry.
+//! The full comparison costs two listings, but needs no durable backlog. The cursor can therefore be saved before its
+//! changes are applied. Saving it afterwards would replay renames after a crash, and a replayed rename can move the
+//! wrong entry.
 //!
 //! The file also names both directories, so that it cannot serve another pair, and counts the recent deletions.
 

@@ -1,8 +1,7 @@
 //! Chooses the base of a mirror's copy: a file of the target that may have its data under another name. No I/O.
 //!
-//! The mirror remembers the largest files that it has listed or copied. It prefers equal content, then the path's
-//! earlier version, then a similar size with the same name, then any similar size. The copy verifies every chunk, so a
-//! wrong guess only costs requests.
+//! The mirror remembers the largest files that it has listed or copied. The copy verifies every chunk, so a wrong guess
+//! only costs requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 

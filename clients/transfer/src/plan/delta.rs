@@ -3,8 +3,6 @@
 //! Each changed range is split into full chunks and a shorter *remainder*. The upload has all full chunks first, so the
 //! server keeps them as they arrive. It stores only the remainders again.
 //!
-//! A chunk under 1 MiB beside a change is sent with it, so repeated edits do not fragment the file.
-//!
 //! Changed ranges are not chunked by content. If the base saves less than 10%, in chunks and blocks together, the
 //! client sends the whole file, whose chunks then follow the directory's policy.
 

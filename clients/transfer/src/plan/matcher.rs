@@ -3,8 +3,7 @@
 //! A *shift* is a chunk's local offset minus its stored one. Chunks are hashed at the last shift that matched. After a
 //! difference, samples of later chunks, their *anchors*, are searched for at growing intervals.
 //!
-//! An anchor is 1 KiB of a stored chunk, at a position that its hash chooses. For an upload and for a download, the
-//! client works as follows:
+//! For an upload and for a download, the client works as follows:
 //!
 //! 1. It fetches the chunk list, and verifies it against the ETag.
 //! 2. It hashes the local bytes of each chunk at the last shift that matched, starting with zero.

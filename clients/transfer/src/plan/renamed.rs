@@ -2,9 +2,7 @@
 //!
 //! `hay sync` guesses one base for each file from the target's listing, without reading data. It prefers a file with
 //! the same size and modification time, which a rename keeps; then one with the same size; then one with the same name
-//! and the nearest size. Among equals, it takes the path with the longest common ending. A file that replaces another
-//! gets a different base only by the first rule. A wrong guess costs a comparison, because only data with an equal hash
-//! is reused.
+//! and the nearest size. Among equals, it takes the path with the longest common ending.
 //!
 //! The file is written as a delta, and not by a rename or a copy on the server. A rename would take the old path's
 //! grants along, and a copy of a revocable import would end with its share. Only a full quota makes the sync resort to

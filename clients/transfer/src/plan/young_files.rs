@@ -4,8 +4,8 @@
 //! the limit on deletions. Only the path itself is exempt: a creation never offsets the deletion of another file.
 //!
 //! Files that a full comparison has copied are not exempt. The exemption follows the file through renames, and ends
-//! when another file is renamed onto it. Creations are never subtracted from deletions: replacing every file by an
-//! encrypted one would then count as zero.
+//! when another file is renamed onto it. If creations offset deletions, replacing every file by an encrypted one would
+//! count as zero.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

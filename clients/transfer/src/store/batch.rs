@@ -2,12 +2,9 @@
 //!
 //! A batch is attempted once. Whatever it leaves undecided is transferred singly, with the usual retries and errors.
 //!
-//! `hay` combines concurrent transfers of files of up to 256 KiB. It sends a batch when that reaches 128 files or 2
-//! MiB, or after 3 ms without another file. Each write keeps its idempotency key, so it applies once. After a failed or
-//! overloaded batch, the next 2,048 files go singly, because the server may be overloaded or limit the rate.
-//!
-//! With `--bandwidth`, a batch is also full once it has one second of a job's share of the rate, so an interruption
-//! loses little.
+//! Files of up to 256 KiB qualify. A batch is sent when it reaches 128 files or 2 MiB, or after 3 ms without another
+//! file. Each write keeps its idempotency key, so it applies once. After a failed or overloaded batch, the next 2,048
+//! files go singly, because the server may be overloaded or limit the rate.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

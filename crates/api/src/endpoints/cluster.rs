@@ -3,7 +3,7 @@
 //! - Adding or removing a master or filer must leave a reachable quorum. A member must have caught up with the Raft
 //!   log before it gets a vote.
 //! - Moving a leader needs other voters that can elect one, and does nothing unless the named member leads.
-//! - Compacting the filers returns 412 on `PostgreSQL`. Forgetting a server returns 412 while it sends heartbeats or
+//! - Compacting the filers returns 412 on PostgreSQL. Forgetting a server returns 412 while it sends heartbeats or
 //!   holds a replica. Drains, balancing and replica counts return 412 if the servers cannot hold the result.
 //! - The savings leave out copies that await garbage collection, and stored metadata backups.
 

@@ -3,8 +3,8 @@
 //! All calls block and must not be made on an async thread. The exception is [`DiskFile::try_read_cached`],
 //! which never waits for a disk, although on a memory file system it may wait for swapped-out pages.
 //!
-//! Calls that modify the disk record their call site with `#[track_caller]`. These sites are the crash
-//! points: a test disk kills the process at each of them (see docs/design/volumes.md).
+//! Calls that modify the disk record their call site with `#[track_caller]`. These sites are the crash points: a test
+//! disk kills the process at each of them.
 //!
 //! Manual failpoints would cover only expected problems. The on-disk needle index bypasses this interface and is
 //! tested with random kills.

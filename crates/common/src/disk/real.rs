@@ -3,7 +3,7 @@
 //! The optimisations need Linux. Elsewhere only the client runs, and the defaults of the interface apply.
 //!
 //! Files on tmpfs are read on the request's thread. Linux refuses `RWF_NOWAIT` there, which would otherwise send every
-//! read to the blocking pool. Read-ahead with `POSIX_FADV_WILLNEED` showed no gain and is not used.
+//! read to the blocking pool. Read-ahead with `POSIX_FADV_WILLNEED` gains nothing.
 #![cfg_attr(not(target_os = "linux"), allow(dead_code, unused_imports))]
 
 use std::fs::{self, File};

@@ -2,8 +2,6 @@
 //!
 //! The leader asks a follower that has its whole log to campaign immediately, and votes for it. The other
 //! followers refuse to vote until their leader lease ends, so this works only if two votes are a quorum.
-//!
-//! The leader prefers the highest address, which a `StatefulSet` restarts first.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

@@ -1,7 +1,4 @@
 //! Whether this member may campaign, and the detection of two candidates that repeatedly block each other.
-//!
-//! A candidate that is refused by another candidate with a shorter log retries immediately. Otherwise that
-//! candidate, which cannot win, could block it repeatedly.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;

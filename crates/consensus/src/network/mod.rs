@@ -4,9 +4,6 @@
 //! With openraft's feature `loosen-follower-log-revert`, a leader resends entries that a follower's disk lost,
 //! instead of panicking. A member accepts two messages with entries and 64 others at a time, because openraft's
 //! queue is unbounded.
-//!
-//! An attempt to send entries ends after about one heartbeat. The call continues in the background and the retry
-//! uses its reply, so large entries can cross slow links.
 
 pub(crate) mod candidacy;
 mod commit_pacer;

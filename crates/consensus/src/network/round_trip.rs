@@ -1,8 +1,7 @@
 //! The round trips to the other members, by which the timeouts grow on a slow network or a starved machine.
 //!
 //! Each timeout grows by an allowance: twice the slowest round trip of a small probe in the last 10 s, up to 1 s.
-//! Probes also wait for the processor, so the allowance covers starved machines too. An unanswered probe counts for
-//! nothing, so a member's failure lengthens no timeout.
+//! Probes also wait for the processor, so the allowance covers starved machines too.
 //!
 //! A member handles no heartbeat during a sync. Its election timeout therefore grows by twice its sync time, up to
 //! 5 s, and the leader waits correspondingly longer for a quorum's answers.

@@ -9,8 +9,7 @@
 //! times a sync in each round.
 //!
 //! A member is also sick if its free space is below its reserve, and a connected quorum has at least 16 MiB above
-//! theirs. The margin keeps disks that hover around the reserve from causing elections. With less than a quorum the
-//! leader stays, because further writes would use up the reserves that deletes need. A slow leader does not stand
+//! theirs. The margin keeps disks that hover around the reserve from causing elections. A slow leader does not stand
 //! down for successors that are all short of space.
 
 use std::collections::BTreeSet;

@@ -5,9 +5,9 @@
 //! flight is queued. Otherwise one fast client fills an entry alone, and the others wait for two commits. The wait
 //! raises throughput by about a fifth at 16 and 64 clients.
 //!
-//! These alternatives showed no gain: three entries in flight, passing a sole voter's entries directly to the apply
-//! thread, and spinning in the apply thread. Storing reply channels in entries left callers waiting forever when
-//! the group stopped.
+//! These alternatives gain nothing: three entries in flight, passing a sole voter's entries directly to the apply
+//! thread, and spinning in the apply thread. Storing reply channels in entries would leave callers waiting forever when
+//! the group stops.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};

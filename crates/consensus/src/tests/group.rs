@@ -414,7 +414,7 @@ async fn asynchronous_durability_acknowledges_without_a_sync() {
     group.shutdown().await.unwrap();
 }
 
-/// Prints the figures quoted in `docs/reference/benchmarks.md`, without asserting on speed. Run with `--nocapture`.
+/// Prints measurements of the proposer, without asserting on speed. Run with `--nocapture`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn proposer_figures() {
     let dir = match std::env::var_os("HAY_BENCH_DIR") {

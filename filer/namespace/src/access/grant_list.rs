@@ -3,9 +3,8 @@
 //! A grant records the path that its entry had then. The listing of a tree first reads all grants, and counts those
 //! whose entry it cannot locate. It then scans the tree for these *moved* grants.
 //!
-//! Updating the recorded path would make a rename's cost depend on the number of grants. The listing tries that path,
-//! and then the directory's last rename in the change feed. It scans the tree only for the remaining grants, and stops
-//! at the last one. Repeating a grant at its new path avoids the scan.
+//! Updating the recorded path would make a rename's cost depend on the number of grants. Repeating a grant at its new
+//! path avoids the scan.
 
 use std::collections::{BTreeMap, BTreeSet};
 

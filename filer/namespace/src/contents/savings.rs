@@ -6,8 +6,7 @@
 //! The measurement reads one snapshot of the metadata:
 //!
 //! 1. The logical size is the sum of all usage rows, including uploads in progress.
-//! 2. The filer reads the first 50,000 copies, a uniform sample because they are ordered by hash. It skips backups and
-//!    copies marked for deletion.
+//! 2. The filer reads the first 50,000 copies. It skips backups and copies marked for deletion.
 //! 3. For up to 2,000, weighted by size, it takes the uncompressed size from a reference. Copies without one are
 //!    garbage.
 //! 4. Unless that covered every copy, it scales the sums to the exact encoded total and reports `"estimated":true`.

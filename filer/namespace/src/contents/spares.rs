@@ -3,12 +3,11 @@
 //! Many uploads replace a copy without looking at it, and the metadata does not know how either copy is stored. The
 //! collector therefore compares them before it marks a spare, and returns the tenant to it if it is the better one.
 //!
-//! A replacement starts with the replicas of any new copy. These can be fewer than the old copy's, for example
-//! while hosts are missing, and with `--durability async` a power failure can lose them. The old copy therefore
-//! stays as a spare for the grace period. Before the collector marks it, it returns the tenant to the spare if the
-//! replacement is lost, or if the spare has more intact replicas than the replacement has members. An erasure-coded
-//! copy counts as one replica more than its parity shards. A copy that is encrypted with another secret than its
-//! replacement is no spare.
+//! A replacement starts with the replicas of any new copy. These can be fewer than the old copy's, for example while
+//! hosts are missing, and with `--durability async` a power failure can lose them. After the grace period, the
+//! collector returns the tenant to the spare if the replacement is lost, or if the spare has more intact replicas than
+//! the replacement has members. An erasure-coded copy counts as one replica more than its parity shards. A copy that is
+//! encrypted with another secret than its replacement is no spare.
 //!
 //! A replacement has the encryption of the copy that it replaces, or a stricter one. A tenant that has imported a
 //! copy in `tenant` mode, and has no secret of its own, encrypts the replacement with the secret on which the

@@ -5,8 +5,6 @@
 //! that the caller could not otherwise see. Links are followed only once, so there are no cycles
 //! (docs/design/tenants.md).
 //!
-//! A link needs no invitation. One tenant consents by allowing the write, the other by granting the target.
-//!
 //! The target is a path, so the link follows a file that a rename replaces. The link also stores the id of its first
 //! target. For a caller without access, that id distinguishes the errors `link_revoked` (it still exists) and
 //! `link_dangling` (it is gone), without revealing a new entry at the path.

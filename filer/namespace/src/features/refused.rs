@@ -1,9 +1,7 @@
-//! Accounting for refused and interrupted uploads. Their bytes belong to no file, but occupy disk space until
-//! garbage collection. They therefore count against a separate limit for a while, and a tenant that exceeds
-//! it cannot upload (docs/design/gateway.md).
+//! Accounting for refused and interrupted uploads. Their bytes belong to no file, but occupy disk space until garbage
+//! collection. They therefore count against a separate limit for a while, and a tenant that exceeds it cannot upload.
 //!
-//! The sender's tenant is charged, so that a grantee cannot block the owner. The filer keeps the count, because each
-//! gateway would allow the full amount and forget it on restart.
+//! The filer keeps the count, because each gateway would allow the full amount and forget it on restart.
 //!
 //! A gateway can retry a commit until its session expires after 24 hours, so the data is kept that long. After a final
 //! rejection it is queued for collection at once, but not deleted directly, because another file may now share it.

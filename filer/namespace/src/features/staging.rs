@@ -9,9 +9,8 @@
 //! The leader checks the token, conditions and quota first, to keep most rejected bytes out of the log.
 //!
 //! Staged bytes replace the tenant's copy in a volume. If the filer declines to stage them, the commit fails with
-//! `copy_gone`, unless the tenant's copy is staged too. The gateway then verifies that copy or stores the bytes in a
-//! volume, and retries with the same sequence number. With a new one, a delayed first attempt could resurrect a deleted
-//! file.
+//! `copy_gone`, unless the tenant's copy is staged too. The gateway retries with the same sequence number. With a new
+//! one, a delayed first attempt could resurrect a deleted file.
 
 use hay_common::encryption::Encryption;
 use hay_common::error::ErrorCode;

@@ -3,9 +3,6 @@
 //! A tree that has had sets records each directory's latest rename. A permission check follows these records to the
 //! present path, and uses the part of it whose ids still match. Rewriting sets instead would make a rename's cost
 //! depend on the size of the trash, and would change the addresses of saved files.
-//!
-//! A set from before state-machine version 18 has no ids for its ancestors. It uses the directory at the original path,
-//! unless that is known to have arrived later.
 
 use hay_common::ids::{EntryId, TenantId};
 use hay_metadata::undo::{SavedKind, SavedList, Source};

@@ -4,8 +4,8 @@
 //! its own, and the file has one row that points to it. A leaf's id is derived from its hash, so no index is
 //! needed to find it.
 //!
-//! A leaf's manifest id is the first 16 bytes of its hash, as a version 8 UUID. Instead of the entries that use it,
-//! its row (24) counts the family 25 rows that refer to it.
+//! The id is the first 16 bytes of the hash, as a version 8 UUID. Instead of the entries that use it, a leaf's row
+//! (24) counts the family 25 rows that refer to it.
 
 use hay_common::ids::{ContentHash, ManifestId, TenantId};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,5 @@
-//! The record of a tree's directory renames, by which saved entries stay with their directory (docs/design/contents.md).
+//! The record of a tree's directory renames, by which saved entries stay with their directory
+//! (docs/design/contents.md).
 
 use std::ops::Range;
 

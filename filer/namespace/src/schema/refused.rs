@@ -1,4 +1,4 @@
-//! The recent volume of a tenant's refused and interrupted uploads (docs/design/gateway.md).
+//! The recent volume of a tenant's refused and interrupted uploads.
 
 use hay_common::ids::TenantId;
 use serde::{Deserialize, Serialize};

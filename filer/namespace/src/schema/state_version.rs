@@ -1,7 +1,7 @@
 //! The versions of the state machine.
 //!
-//! `STATE_VERSION` lists what each version adds. The versions below also changed existing commands. A hexadecimal
-//! number after "row", or in parentheses, is a row family.
+//! `STATE_VERSION` lists what each version adds. The versions below also change existing commands. A hexadecimal number
+//! after "row", or in parentheses, is a row family.
 //!
 //! - 11: Native commands obey bucket denials (9f), and carry the client's address, its use of TLS and a new file's
 //!   MD5 (`Detailed`). A change of only user metadata keeps the S3 state. S3 keys are escaped, and directories
@@ -21,7 +21,6 @@
 //!   `Op::RecordReads` accepts that tenant's own reads, and `Op::RecordLinkReads` records reads by the holders of
 //!   presigned URLs and public links. Their changes have the actor `Link`, and `Op::ThroughLink` wraps their native
 //!   commands.
-//! - 19: `UndoOp::Copy` copies many files in one command. It writes the same rows as single copies.
 //! - 20: `Change::SetQuotaCount` adds or removes the counter of distinct bytes in row 13. A content's first and
 //!   last reference update it, and open uploads record their duplicates in rows 86. An upload in numbered chunks
 //!   with no size and a SHA-256 of zeros has stated chunks: any may be short, and each counts as metadata. The feed

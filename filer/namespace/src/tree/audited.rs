@@ -1,4 +1,5 @@
-//! The directories in which a tenant has its own reads, overwrites, deletes and renames recorded (docs/design/tenants.md).
+//! The directories in which a tenant has its own reads, overwrites, deletes and renames recorded
+//! (docs/design/tenants.md).
 //!
 //! The setting follows a rename. Unlike other policies it outlasts its directory, or an editor could end it.
 //!

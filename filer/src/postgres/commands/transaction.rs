@@ -3,11 +3,6 @@
 //! Tenant commands usually need two round trips: one pipeline takes the locks and reads the predicted rows, and
 //! another writes and commits. Only commands that read further rows move to a blocking thread.
 //!
-//! A session's stored replies are read before the transaction begins, so that the read causes no conflict. This is
-//! safe because a retry waits for the same tenant's lock. A writer reads the log time after the reply, so if the
-//! reply was removed with its session, it sees the expiry. New copies are inserted without a lookup. If the row
-//! exists, the command reruns exclusively.
-//!
 //! Background commands run beside writers, and PostgreSQL aborts one side of each race between them, because none
 //! has a serial order. A writer that adds a holder has read the copy, while the collector or a merge scans the
 //! holders. A writer with an old log time precedes a tick, yet the scan of the delete queue, or of an expired

@@ -6,9 +6,6 @@
 //! A row of marks that lacks its last acknowledged number is not advanced, so later commits cannot hide a loss.
 //! Ticks, sessions, location hints and the times of key use get no mark, because their loss is harmless.
 //!
-//! After a switchover, the read-only old primary lacks the commits of filers that have moved on. A filer that is
-//! still there refuses service, but cannot record a loss. It resumes by itself on a server that has every mark.
-//!
 //! A starting filer deletes the week-old marks of ended processes, and records up to which time, so that these are
 //! not missed. The distributed mode has no marks.
 

@@ -1,7 +1,6 @@
 //! Decides whether this store may add points to a prefix, and when it needs a base.
 //!
-//! An unreadable point counts as a sign of life, because its writer may have a newer cluster key. With
-//! `--durability async`, a power loss can erase the record of the last point, so a store with that setting may
+//! With `--durability async`, a power loss can erase the record of the last point, so a store with that setting may
 //! continue even if it is one point behind.
 //!
 //! If the bucket's newest point is older than the store's own, the bucket has lost points. The store starts a new

@@ -1,9 +1,8 @@
 //! Tracks whether the cluster key, without which the off-site copy is unreadable, exists outside the store.
 //!
-//! A single server records in the metadata which seed of the cluster key it uses, and whether the operator has
-//! supplied it. Only the first start in a directory can know that, so every other new seed counts as unsaved. The
-//! filers of a cluster keep the row, so growing confirms nothing. A restore drops it, because the restore needed
-//! the key.
+//! A single server records in the metadata which seed of the cluster key it uses, and whether the operator has supplied
+//! it. Only the first start in a directory can know that, so every other new seed counts as unsaved. A restore drops
+//! the record, because the restore needed the key.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,9 +1,8 @@
 //! Reads on a Raft follower. Only the leader writes the audit log, so a follower refers every read that needs a record
 //! to the leader, by failing with `not_leader`.
 //!
-//! After an audited read, the follower refuses that token for a second. It sends its reports of missing or stale
-//! location hints to the leader in batches. The checks before a write go to the leader, because they depend on its
-//! free space and its limit for staging.
+//! A follower sends its reports of missing or stale location hints to the leader in batches. The checks before a write
+//! go to the leader, because they depend on its free space and its limit for staging.
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_namespace::command::TokenHash;

@@ -5,10 +5,8 @@
 //! The switch is automatic, because operators would forget a manual one or use it too early. Negotiation in
 //! messages would miss offline members.
 //!
-//! Version 31 is activated without asking, so a filer that is down does not delay it. Every release with protocol
-//! number 1 supports it, and no other release can take part. Background jobs start once it is active. A command
-//! waits for it for up to 2 seconds, and then fails as `unavailable`. The code that proposes commands therefore has
-//! no branches for older versions.
+//! Background jobs start once the protocol's version is active. A command waits for it for up to 2 seconds, and then
+//! fails as `unavailable`.
 
 use std::sync::Arc;
 

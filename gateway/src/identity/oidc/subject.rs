@@ -3,9 +3,6 @@
 //! The filer names that user `ROLE:SUBJECT`, with three bytes for each `/` and `%`, and refuses a name that is too
 //! long. All replicas must apply a sign-in alike, whatever their release, so the gateway shortens the subject.
 //! The result is stored, and must never change.
-//!
-//! The issuer of a shortened subject gets the prefix `sha256:`. No configured issuer starts so, which keeps a subject
-//! that imitates a shortened one from reaching that user.
 
 use hay_common::identity::Identity;
 use hay_common::limits::SEGMENT_BYTES_MAX;

@@ -1,12 +1,12 @@
 //! Chooses the buffers that give up their memory for a waiter.
 //!
-//! A buffer is evicted only if its client has sent under 64 KiB/s over 5 seconds, or has been idle for at least a
-//! second. Faster eviction would cut off legitimate clients. Giving memory first to clients whose data is waiting in
-//! the socket does not help, because stalled clients have some too.
+//! An upload is evicted only if its client has sent under 64 KiB/s over 5 seconds, or has been idle for a second.
+//! Faster eviction would cut off legitimate clients. Giving memory first to clients whose data is waiting in the
+//! socket does not help, because stalled clients have some too.
 //!
-//! A gateway without `--spill-dir`, or whose disk is full, cannot do that. It then fails a slow upload of the tenant
-//! that holds most, and keeps one 8 MiB buffer for tenants that hold none. Within a tenant, slow uploads can then delay
-//! fast ones.
+//! A gateway without `--spill-dir`, or whose disk is full, cannot spill. It then fails a slow upload of the tenant that
+//! holds most, and keeps one 8 MiB buffer for tenants that hold none. Within a tenant, slow uploads can then delay fast
+//! ones.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Encrypts spilled data with a key that exists only in this process, so uploads cannot be recovered from the
-//! disk (docs/design/tenants.md). The authentication tags stay in memory and also detect corruption.
+//! Encrypts spilled data with a key that exists only in this process, so uploads cannot be recovered from the disk. The
+//! authentication tags stay in memory and also detect corruption.
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};

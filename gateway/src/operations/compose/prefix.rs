@@ -1,10 +1,10 @@
 //! Finds out whether a new file starts with all of an old one. Only the new bytes are read, and compared with the hashes
 //! of the old chunks.
 //!
-//! A growing log would leave a whole copy in the target's trash for each line. The mirror cannot repeat the append,
-//! because a retry would duplicate bytes, and the boundaries could differ from the source's. Instead, the gateway
-//! recognises a delta that only appends, and the filer then omits the trash item. Versions and snapshots are kept as
-//! for any write.
+//! A growing log would leave a whole copy in the trash of a mirror's target for each line. The mirror cannot repeat the
+//! append, because a retry would duplicate bytes, and the boundaries could differ from the source's. Instead, the
+//! gateway recognises a delta that only appends, and the filer then omits the trash item. Versions and snapshots are
+//! kept as for any write.
 //!
 //! The new file must be longer than the old one, which the caller must be able to read. Leading parts that keep the old
 //! chunks in place need no comparison. The gateway hashes the following new bytes, and compares them with the hashes of

@@ -1,10 +1,9 @@
 //! Server-side encryption. SSE-S3 is the tenant's own encryption of chunks. SSE-C is applied to the stream
 //! before it is split into chunks, so the rest of the system handles only its ciphertext.
 //!
-//! A tenant's files share one copy of each content, so a client's key cannot be a property of the copy. The gateway
-//! encrypts the data before it is split into chunks, with AES-256 in counter mode and a random nonce for each object or
-//! part. Lengths and offsets stay as they are. Chunk checksums detect corruption, but not tampering by someone who can
-//! write both the metadata and the volumes.
+//! A tenant's files share one copy of each content, so a client's key cannot be a property of the copy. SSE-C uses
+//! AES-256 in counter mode and a random nonce for each object or part. Lengths and offsets stay as they are. Chunk
+//! checksums detect corruption, but not tampering by someone who can write both the metadata and the volumes.
 
 use std::pin::Pin;
 use std::sync::Arc;

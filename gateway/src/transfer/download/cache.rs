@@ -1,8 +1,6 @@
 //! A cache of the needles that clients read repeatedly (docs/design/gateway.md). It holds the stored bytes,
 //! still compressed and encrypted, and is consulted only after the filer has authorised the read.
 //!
-//! - An entry belongs to one copy and one access key. Otherwise a tenant could upload a guessed file, wait until the
-//!   copies are merged, and learn from a fast read that another tenant uses it.
 //! - A needle enters on its second read of at least half its size, unless more bytes than the cache holds were missed
 //!   in between. A scan therefore evicts nothing.
 //! - An entry is served for 10 seconds, and freed within five more. When the needle enters again, the gateway reports

@@ -6,7 +6,6 @@
 //!
 //! The boundaries must never change, or new files would no longer deduplicate against stored ones.
 //!
-//! The chance of a boundary per byte is zero while the chunk is under 1 MiB, 2^-23 up to 2 MiB, and 2^-19 up to 8 MiB.
 //! Only a file's first TiB is chunked this way, to limit the number of chunks.
 //!
 //! The hash's 256-entry table is derived from the secret by HMAC-SHA-256. The `fastcdc` crate cannot stream, and a seed

@@ -1,11 +1,9 @@
 //! Chooses a volume's scheme, and the servers of its shards.
 //!
-//! Shards go to the least utilised servers. The setting `erasure: auto` chooses the scheme by the number of hosts.
-//! It counts those that are down but hold data, so that volumes coded during a restart do not get fewer shards.
+//! The setting `erasure: auto` chooses the scheme by the number of hosts. It counts those that are down but hold data,
+//! so that volumes coded during a restart do not get fewer shards.
 //!
 //! A volume has M + 1 indexes if there are that many hosts. Coding waits while an outage would leave it with fewer.
-//! The count is fixed at coding. A volume with fewer indexes than its replica count, as after the growth of a
-//! single server, is decoded once more hosts have index servers.
 
 use std::collections::BTreeSet;
 

@@ -4,13 +4,8 @@
 //! Adoption requires an operator. Otherwise a long-absent server or a copied disk would bring back deleted
 //! volumes by itself.
 //!
-//! The servers that hold a volume at its highest epoch become its members. Other servers that hold it are added if
-//! there are too few members or no replica is known to be complete. Merging a stale replica brings deleted needles
-//! back as orphans.
-//!
-//! Random or clock-based volume ids would avoid collisions but always have ten digits. Masters without any volume
-//! first wait for the servers that have begun to report. Skipped volumes are never reported as deleted. If an id
-//! was assigned twice and the new volume is still empty, it is sealed and dropped.
+//! Random or clock-based volume ids would avoid collisions but always have ten digits. Masters without any volume first
+//! wait for the servers that have begun to report. Skipped volumes are never reported as deleted.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

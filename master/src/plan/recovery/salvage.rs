@@ -7,7 +7,7 @@
 //! - A failure to read the old data leaves the member healthy. Retries back off from 5 s to 6 hours.
 //! - A dropped volume first returns to the map with one member. If that member fails before the volume is
 //!   replicated, the status is `degraded` until it returns or the volume is abandoned.
-//! - A coded volume is first decoded. If a stale file prevents that, the indexes store its extra needles in full.
+//! - A coded volume is first decoded.
 //!
 //! Four salvages run at a time, and none starts in a maintenance window. Only the leader knows their progress,
 //! because a repeated step copies nothing twice.

@@ -11,9 +11,8 @@
 //! A new replica is planned only on a server with space for all of it above the reserve. The server makes the
 //! final check.
 //!
-//! Planning waits for every live member's report, or an intact replica could be treated as lost. The target needs
-//! space for the volume plus 256 MiB above its reserve. Retries back off from 5 s to a minute, and another target
-//! is chosen if the first is down or fails three times in a row.
+//! The target needs space for the volume plus 256 MiB above its reserve. Retries back off from 5 s to a minute, and
+//! another target is chosen if the first is down or fails three times in a row.
 
 use std::collections::BTreeSet;
 

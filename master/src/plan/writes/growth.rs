@@ -1,9 +1,9 @@
 //! Creates volumes ahead of demand and chooses their servers.
 //!
-//! A server on which an append failed is suspected and the masters avoid it for new volumes. That lasts 30 s,
-//! doubling with each recurrence up to 30 minutes. After 16 failed volumes, it gets no more until it restarts or
-//! they are repaired. The reports of failures come from other servers, and can be wrong. The following rules allow
-//! for that, and affect only availability:
+//! A server on which an append failed is suspected, and the masters avoid it for new volumes. That lasts 30 s, doubling
+//! with each recurrence up to 30 minutes. After 16 failed volumes, it gets no more until it restarts or they are
+//! repaired. The reports of failures come from other servers, and can be wrong. The following rules allow for that, and
+//! affect only availability:
 //!
 //! - A partitioned server blames all its peers, so reports from the time of a disconnection are discarded. Of two
 //!   servers that blame each other, the one with more accusers is suspected.

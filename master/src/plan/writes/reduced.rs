@@ -10,10 +10,11 @@
 //! - Filers compare their voters with the replicas that a write gets now, so they may stage small files while
 //!   volumes are reduced.
 //!
-//! A single `hay server` without `--replicas` has a minimum of 1. No other server can join it, so a read-only,
-//! broken or removed directory is also a reason for reduced volumes, once all directories have reported or failed.
+//! A single `hay server` without `--replicas` needs only one member for a volume. No other server can join it, so a
+//! read-only, broken or removed directory is also a reason for reduced volumes, once all directories have reported or
+//! failed.
 //!
-//! The leader records the setting in the masters' state, and each new leader records its own value.
+//! The leader records the minimum number of members in the masters' state, and each new leader records its own value.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

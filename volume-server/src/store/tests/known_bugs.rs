@@ -2,10 +2,10 @@
 //!
 //! Together, the tests cover these causes:
 //!
-//! - in `SeaweedFS`, power loss between data and index, a failed move that truncates a volume, a startup that deletes
+//! - in SeaweedFS, power loss between data and index, a failed move that truncates a volume, a startup that deletes
 //!   the only copy, mixed versions of a volume's files, two processes in one directory, and lost data mistaken for
 //!   deleted;
-//! - in `PostgreSQL`, a failed sync that appears to succeed when retried;
+//! - in PostgreSQL, a failed sync that appears to succeed when retried;
 //! - in NATS, one flipped bit that loses half of a stream.
 
 use std::fs;

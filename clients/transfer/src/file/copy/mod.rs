@@ -29,7 +29,7 @@
 //! compute MD5s or serves S3.
 //!
 //! A copy of a file under an encryption policy asks the target which policy applies there, and is refused if none does.
-//! An explicit `none` allows plaintext. A flag of the command would leave that decision to any user, and would cover
+//! An explicit `none` allows plaintext. A command-line flag would leave that decision to any user, and would cover
 //! every path. A plaintext copy from before the source's policy is kept, but counts as different, so its path fails in
 //! the same way.
 

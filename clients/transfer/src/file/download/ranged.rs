@@ -9,10 +9,7 @@
 //! Progress is not recorded, because after a power failure a file can have its length without its data.
 //!
 //! The base can change meanwhile, so each copied chunk is checked against a CRC32C that was computed together with its
-//! hash. For each other chunk of at least 64 KiB, the client fetches the block list, and looks for those blocks in the
-//! unmatched parts of the base. It fetches the missing ranges, assembles the chunk in memory, and writes it if its
-//! SHA-256 is right. Otherwise it fetches the whole chunk. A resumed download requests no lists for the chunks in its
-//! partial file.
+//! hash. A resumed download requests no block lists for the chunks in its partial file.
 
 use std::fs::File;
 use std::io;

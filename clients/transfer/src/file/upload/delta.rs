@@ -4,8 +4,7 @@
 //! as a file. One request then publishes the file, and the client aborts the upload.
 //!
 //! An upload compares the blocks of all changed ranges before it sends any, and remembers up to 2^20 matching ranges. A
-//! chunk with matches travels as a recipe, and whole if the gateway refuses that. If no chunk of the base is kept, the
-//! recipes go to an ordinary upload, which is completed as usual and follows the directory's policy.
+//! chunk with matches travels as a recipe, and whole if the gateway refuses that.
 
 use std::ops::Range;
 use std::path::Path;

@@ -1,7 +1,7 @@
 //! Sends the chunks of an upload in parallel: as recipes, compressed, or as they are.
 //!
 //! An upload skips chunks whose samples do not compress. To a loopback address without `--bandwidth`, it compresses one
-//! chunk at a time until the balance is full.
+//! chunk at a time until compression has proved to save time.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -1,7 +1,4 @@
 //! Decides whether a stored file already equals a local one, without transferring its data.
-//!
-//! A large file is compared with its chunk list, because an ETag depends on chunk boundaries. If the file differs, the
-//! same comparison yields its delta.
 
 use std::path::Path;
 

@@ -1,6 +1,6 @@
 //! Creates and recognises restored symlinks below a [`LocalRoot`].
 //!
-//! A restored symlink is recognised by its time, the start of the year 2000, and no download writes through it.
+//! No download writes through a restored symlink.
 
 use hay_common::random::Random;
 

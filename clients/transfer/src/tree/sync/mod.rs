@@ -7,9 +7,6 @@
 //!
 //! - Entries are deleted singly, with `If-Match`, so changes after the listing survive.
 //! - Only hashes decide equality, because any writer can set `mtime`, and "newer than" would depend on two clocks.
-//! - If the quota has no space for all new files, a file that was renamed locally is copied on the server, and its old
-//!   path is deleted at once. Deleting first would leave the target without the file for a time, and a rename would
-//!   carry its grants to the new path. The file is therefore renamed only if even the copy does not fit.
 
 mod apply;
 mod run;

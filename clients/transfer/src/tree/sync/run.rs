@@ -5,9 +5,10 @@
 //! 3. The entries whose type has changed are deleted, and their replacements are transferred.
 //! 4. The other deletions run.
 //!
-//! In step 2, a renamed file is copied on the server, and its old path is deleted at once, even if other uploads
-//! then fail. If the copy does not fit the quota either, the stored file is renamed with its grants and ACL. That
-//! needs a manager, and equal encryption policies at both paths.
+//! In step 2, a renamed file is copied on the server, and its old path is deleted at once, even if other uploads then
+//! fail. Deleting first would leave the target without the file for a time. If the copy does not fit the quota either,
+//! the stored file is renamed with its grants and ACL. That needs a manager, and equal encryption policies at both
+//! paths.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;

@@ -3,8 +3,6 @@
 //! A record is a digest of the stored content hash and of the local file's path, inode, size and times. It
 //! includes the change time, which every write updates and no program can set. A record that is lost or
 //! damaged only causes another comparison, so errors are ignored.
-//!
-//! Files younger than 3 seconds are omitted, because a second write could get the same change time.
 
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File};

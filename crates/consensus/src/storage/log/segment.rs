@@ -6,10 +6,9 @@
 //! 40 CRC32C of bytes 0..40 u32 | 44 salt u64 | 52 CRC32C of bytes 0..52 u32 | 56 zeros up to 64
 //! 64 records
 //! ```
-//! Each use of the file gets a random salt. Salt + generation (modulo 2^64) is the segment's *mark*, which
-//! every record carries. Records contain client data, and the file's previous contents remain after the last
-//! record. A client that does not know the salt cannot make such data look like a record
-//! (docs/design/metadata.md).
+//! Each use of the file gets a random salt. Salt + generation (modulo 2^64) is the segment's *mark*, which every record
+//! carries. Records contain client data, and the file's previous contents remain after the last record. A client that
+//! does not know the salt cannot make such data look like a record.
 //!
 //! Format 1 has no salt and is zero from offset 44, so its mark is the easily guessed generation. Such
 //! segments are read but never appended to.

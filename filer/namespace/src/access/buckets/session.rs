@@ -4,9 +4,8 @@
 //! `ConditionKey`, because the encoding of the rest of a request is stored in the log, and cannot gain a field. The
 //! filer checks the policy before any shortcut for owners.
 //!
-//! A key's policy uses the evaluator of session policies. The filer finds it through the token's row, so no gateway can
-//! omit it. A rotation copies that row, and a session makes its requests with the key's token, so both inherit the
-//! policy.
+//! A key's policy uses the evaluator of session policies. A rotation copies the token's row, and a session makes its
+//! requests with the key's token, so both inherit the policy.
 //!
 //! The evaluator covers only S3. Authentication therefore refuses such a token, except for S3 requests and the issuing
 //! of sessions. The policy is set when the key is created, so no public link or native URL can predate it.

@@ -4,8 +4,7 @@
 //! A tuple names an entry by its permanent id. A renamed file therefore keeps its grants, and a new entry at
 //! a deleted entry's path has none.
 //!
-//! Each tuple is stored by object and by subject, and a flag in each entry saves the lookup if it has none. A grant on
-//! the root replaces tenant-wide roles.
+//! Each tuple is stored by object and by subject, and a flag in each entry saves the lookup if it has none.
 //!
 //! Any grant authorises the internal calls that continue a transfer, because only gateways know their manifest ids.
 

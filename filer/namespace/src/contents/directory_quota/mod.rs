@@ -9,7 +9,6 @@
 //! - Until the scan of the existing data ends, a write is refused only if the counted part exceeds the limit.
 //! - A rename that needs several commands cannot cross a quota's boundary, because it is atomic and its size is
 //!   unknown.
-//! - A directory that has or contains a quota cannot be renamed, because its open uploads name the old path.
 
 pub(crate) mod counter;
 

@@ -1,7 +1,7 @@
 //! The usage of many tenants and shared namespaces, deleted ones included, in pages that are ordered by id.
 //!
 //! A page has at most 4,096 days of tenants. It takes the next ids from the rows of the tenants and from each day's
-//! records, so the whole export takes linear time, and includes tenants of which only records remain.
+//! records, so the export includes tenants of which only records remain.
 
 use std::collections::BTreeSet;
 

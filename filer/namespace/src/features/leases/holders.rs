@@ -1,8 +1,7 @@
 //! Lists a tree's leases, and ends them at its owner's request or with their holder's access.
 //!
-//! A restricted caller's lease records its token. A request that meets its lock checks that token's access again,
-//! which covers every way to lose access. An unknown token does not count as a loss, because the holder may have a
-//! newer one.
+//! A restricted caller's lease records its token. A request that meets its lock checks that token's access again, which
+//! covers every way to lose access.
 
 use hay_common::audit::{Action, Event};
 use hay_common::error::ErrorCode;

@@ -6,12 +6,10 @@
 //! The gateway sends a rule's result to the filer as a sign-in. This extra call writes only if the token is new or its
 //! groups have changed.
 //!
-//! - A rule creates a real user. Grants and audit records then need no second kind of principal.
+//! - With a real user, grants and audit records need no second kind of principal.
 //! - Each set of groups has a credential: a row with its own token hash, to which sessions and links refer as to a key.
 //!   Jobs that share a subject thus never share groups. A manager can remove a group from such a row, but could not
 //!   from a list inside a token.
-//! - Stored memberships follow the newest token, and a manager's removal records its time, so an old token restores
-//!   nothing.
 //! - Disabling keeps the user, because a rule would recreate a deleted one.
 //! - Rules precede mapped identities and never take over an existing user, so a manager cannot claim another tenant's
 //!   pod by mapping its subject first.

@@ -1,8 +1,8 @@
 //! Creates, revokes and cleans up public links: presigned URLs that work only while their row exists
 //! (docs/design/tenants.md).
 //!
-//! A public link needs its row, which gateways check for each request, each batch of archived files, and before an
-//! upload's commit. A separate access key for each link would not end with its creator's secret.
+//! Gateways check the row for each request, each batch of archived files, and before an upload's commit. A separate
+//! access key for each link would not end with its creator's secret.
 
 pub(crate) mod binding;
 pub(crate) mod namespaces;

@@ -1,12 +1,12 @@
-//! Lists everything that is shared with a caller (docs/design/tenants.md).
+//! Lists everything that is shared with a caller.
 //!
 //! The listing is a sequence of scans over existing rows. Each step advances a [`Position`] and yields at
 //! most one item. A page ends when it is full or its work budget is spent, and the position is its cursor.
 //!
-//! The listing of `hay shared` reads only rows that exist anyway, so it needs no backfill and adds no work to writes.
-//! Namespaces and grants have indexes, and come first. Then it scans all shares in the cluster, the owners' trees for
-//! renamed entries, and the caller's tree for links. Keeping the paths in tuples current would make a rename unbounded,
-//! and the change feed cannot supply them because it expires.
+//! The listing needs no backfill and adds no work to writes. Namespaces and grants have indexes, and come first. Then
+//! it scans all shares in the cluster, the owners' trees for renamed entries, and the caller's tree for links. Keeping
+//! the paths in tuples current would make a rename unbounded, and the change feed cannot supply them because it
+//! expires.
 //!
 //! A page has a budget of 20,000 units: a row costs 1, plus 1 per KiB, and a candidate 100. A page may therefore be
 //! empty. An entry renamed between pages can be missed or repeated.

@@ -9,8 +9,8 @@
 //! Ordinary users and other tenants' grantees can neither share nor import, because that gives away the tenant's files
 //! or spends its quota.
 //!
-//! Revoking writes one 18-byte row, which every read checks. The row stays forever, because removing it would need a
-//! count that every importer's delete updates.
+//! A revocation's 18-byte row stays forever, because removing it would need a count that every importer's delete
+//! updates.
 
 use hay_common::audit::{Action as AuditAction, Event};
 use hay_common::error::ErrorCode;

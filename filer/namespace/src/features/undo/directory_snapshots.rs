@@ -1,10 +1,7 @@
 //! Finds a present directory in the snapshots, whatever it was called then (docs/design/contents.md).
 //!
-//! The records of renames lead only from an old path to the present one. To find a present directory in a snapshot, the
-//! filer looks for its id in the set's header, at the old path of its last rename in the change feed, and among its
-//! saved siblings. It then checks the result by following the records. An index by id would add a row to every saved
-//! directory. The caller learns the present path only if it may read there, and the totals only if it may open the
-//! whole snapshot.
+//! This is a search, because an index by id would add a row to every saved directory. The caller learns the present
+//! path only if it may read there, and the totals only if it may open the whole snapshot.
 //!
 //! Renames of the snapshot's own directory, and of those above it, are always followed. A renamed directory inside the
 //! snapshot is found if it still has the same parent and was among that parent's first 10,000 entries, or if its last

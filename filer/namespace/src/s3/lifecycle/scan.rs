@@ -4,9 +4,6 @@
 //! would have to update. A scan notes the earliest time at which a row can expire. Later passes skip the bucket until
 //! then, or, if its tenant has changed anything, until the next midnight. New rules, a restart and an expiry cause
 //! another scan.
-//!
-//! A key's versions are examined oldest first. Each depends on the next newer one, and the search for that would
-//! otherwise pass all versions that were just deleted.
 
 use std::ops::Range;
 

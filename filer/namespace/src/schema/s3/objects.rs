@@ -4,10 +4,9 @@
 //! rows of the same type, newest first. A version id holds the version's number in its upper half, so one
 //! lookup finds the row. The null version has no id, so a separate row holds its number.
 //!
-//! An object's current version is its entry (20). If an object has history but no entry, its newest row 94 is a
-//! delete marker. A version id is the version's number followed by 64 random bits. Numbers count up within one
-//! path. The null version has no id, and gets a number when it enters the history. A row 94 counts as a file in
-//! usage (13).
+//! If an object has history but no entry (20), its newest row 94 is a delete marker. A version id is the version's
+//! number followed by 64 random bits. Numbers count up within one path, and the null version gets one when it enters
+//! the history. A row 94 counts as a file in usage (13).
 
 use std::ops::Range;
 

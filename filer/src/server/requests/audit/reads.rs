@@ -1,9 +1,8 @@
 //! Batches the audit records of cross-tenant reads. Reads that arrive while their tree's command is in flight
 //! share the next one. Each read is recorded before its first byte is sent, and many readers cost little more than one.
 //!
-//! Readers usually return at once for their next file, so the next commit waits until three quarters of them have, for
-//! at most about a millisecond. A single client that reads one file after another never waits for others, but pays one
-//! commit for each file. Batch reads and archives avoid that.
+//! The next commit waits for returning readers for at most about a millisecond. A single client that reads one file
+//! after another never waits for others, but pays one commit for each file. Batch reads and archives avoid that.
 
 use std::collections::HashMap;
 use std::sync::Arc;

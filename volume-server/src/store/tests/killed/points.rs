@@ -1,9 +1,8 @@
 //! Kills a real process with SIGKILL each time that a crash point is reached, and restarts on the files that
 //! it left.
 //!
-//! The crash points are found by scanning the source for lines that modify the disk
-//! (docs/design/volumes.md). The test fails if no scenario in [`scenarios`] was killed at one of
-//! them.
+//! The crash points are found by scanning the source for lines that modify the disk. The test fails if no scenario in
+//! [`scenarios`] was killed at one of them.
 
 use std::collections::BTreeSet;
 use std::os::unix::process::ExitStatusExt;
