@@ -55,7 +55,8 @@ pub struct DataFlags {
 #[derive(Debug, Clone, clap::Args)]
 pub struct StorageFlags {
     /// Reject writes with 507 below this much free space; reads and deletes still work. Defaults to 1GiB or
-    /// 1/1400 of the disk, whichever is larger
+    /// 1/1400 of the disk, whichever is larger. A new directory of volumes reserves 1/40 of its free
+    /// space, up to 50GiB
     #[arg(long, free_space_reserve_setting())]
     pub free_space_reserve: Option<u64>,
 }
