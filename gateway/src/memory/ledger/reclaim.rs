@@ -1,6 +1,6 @@
 //! Chooses the buffers that give up their memory for a waiter.
 //!
-//! An upload is evicted only if its client has sent under 64 KiB/s over 5 seconds, or has been idle for a second.
+//! An upload can be evicted if its client has sent under 64 KiB/s over 5 seconds, or has been idle for a second.
 //! Faster eviction would cut off legitimate clients. Giving memory first to clients whose data is waiting in the
 //! socket does not help, because stalled clients have some too.
 //!
