@@ -1,4 +1,4 @@
-"""The drop-in mode for MinIO: the start, the root credentials and the image's scripts (docs/minio.md)."""
+"""The drop-in mode for MinIO: the start, the root credentials and the image's scripts (docs/guides/from-minio.md)."""
 
 import os
 import re
@@ -63,7 +63,8 @@ def test_root_credentials_obtain_a_temporary_token_of_the_tenant(store):
 
 
 def test_guide_replaces_mc_admin_with_hay_apply(store):
-    document = re.search(r"```yaml\n(name: app\n.*?)```", (ROOT / "docs/minio.md").read_text(), re.DOTALL)[1]
+    guide = (ROOT / "docs/guides/from-minio.md").read_text()
+    document = re.search(r"```yaml\n(name: app\n.*?)```", guide, re.DOTALL)[1]
     command = [ROOT / "deploy/minio/docker-entrypoint.sh", "hay", "apply", "/dev/stdin", "--prune"]
     (store.directory / "hay").symlink_to(hay_binary())
 
@@ -247,7 +248,7 @@ MINIO = "minio server data --address 127.0.0.1:0"
         (".gitkeep", f"env MINIO_ROOT_USER=a/bc MINIO_ROOT_PASSWORD=password {MINIO}", "slash"),
         ("cluster.key", MINIO, "hay server --dir"),
         (".gitkeep", f"{MINIO} --ftp address=127.0.0.1:0", "--ftp"),
-        (".gitkeep", f"env MINIO_KMS_AUTO_ENCRYPTION=on {MINIO}", "encryption.md"),
+        (".gitkeep", f"env MINIO_KMS_AUTO_ENCRYPTION=on {MINIO}", "keys.md"),
         (".gitkeep", f"env MINIO_DEFAULT_BUCKETS=Media {MINIO}", "not a valid bucket name"),
         (".gitkeep", f"env MINIO_DEFAULT_BUCKETS=media:open {MINIO}", "unknown policy"),
         (".gitkeep", f"env HAY_INITIAL_KEYS=app:minioadmin {MINIO}", "weak"),

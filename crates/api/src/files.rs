@@ -1,4 +1,8 @@
 //! Files, directories and the change feed.
+//!
+//! - An archive has no GET form, because that would need a token in the URL.
+//! - A page's `withheld` reveals no more than a listing. It is `prefix` for a change in a directory that the caller
+//!   may not list, and always `prefix` if the caller may not list that.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,6 @@
 //! The fence of a mirror's target.
+//!
+//! Other writers may create the parent directories of paths that are not fenced.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

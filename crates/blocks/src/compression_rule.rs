@@ -3,6 +3,8 @@
 //! Each compressed request shows how long the network took for its bytes, and so how long the saved bytes would have
 //! taken. That gain is set against the time spent compressing. Once the balance is negative, the network is waiting
 //! for the CPU, and compression pauses. Links and data change, so it is tried again after the pause.
+//!
+//! The gateway reports the time of its own work, so the rest of a request's duration is the network's.
 
 use std::time::Duration;
 

@@ -2,6 +2,11 @@
 //! atomically.
 //!
 //! A *fill* copies a replica from other servers to this one.
+//!
+//! After worse damage than one flipped bit, `hay fsck --repair` writes a new file, and the volume is read-only until
+//! rebuilt or compacted. Startup never writes such a file, since a backup may have the original and the epoch cannot be
+//! guessed: too low admits stale writers, and too high rejects the masters. A second state file would cost another sync
+//! or share the damage.
 
 use hay_common::ids::{Epoch, Incarnation, NodeId, VolumeId};
 use hay_common::model::SizeClass;

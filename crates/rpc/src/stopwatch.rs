@@ -1,4 +1,8 @@
 //! Divides a request's time among the things that it waits for.
+//!
+//! All tasks of a request share one stopwatch, which counts how many of them are in each phase: waiting for the client,
+//! admission, metadata, volumes or memory. Adding up concurrent waits would exceed the request's duration, so each
+//! instant goes to one phase, in a fixed order.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -11,6 +11,7 @@ image:
   # Defaults to the chart's appVersion.
   tag: ""
   # Such as sha256:0123…. If set, it selects the image, and the tag only names its version.
+  # Change both in an upgrade.
   digest: ""
   pullPolicy: IfNotPresent
   # Names of Secrets.
@@ -41,6 +42,8 @@ internalTls:
   # Alternatively, name a cert-manager issuer, which then creates those Secrets.
   issuer: {name: "", kind: Issuer, group: cert-manager.io}
   # A ConfigMap or Secret with all CAs to trust, such as one from trust-manager. It replaces each Secret's ca.crt.
+  # To replace your CA, list both there, wait until all pods have the file, reissue the certificates, then remove the
+  # old CA.
   trustBundle: {name: "", kind: ConfigMap, key: ca.crt}
   # To move a running cluster to your CA, upgrade with 1 (trust it), then 2 (use its certificates), then 0.
   caMigrationStep: 0
@@ -56,6 +59,7 @@ updateStrategy: RollingUpdate
 serviceAccountName: ""
 priorityClassName: ""
 # Gives all objects and pods the labels app.kubernetes.io/name, instance, version, component and managed-by.
+# Changing this or commonLabels restarts the pods, but changes no selector or claim template.
 recommendedLabels: true
 # Labels of all objects and pods, which override those. `app`, `role`, `mirror` and `driver` are taken.
 commonLabels: {}
@@ -78,12 +82,14 @@ master:
   extraVolumes: []
   extraVolumeMounts: []
   # Complete container specs, which can mount extraVolumes. The init containers run before the chart's.
+  # Give them a securityContext that the namespace admits. A proxy that must outlive the server needs an init
+  # container with `restartPolicy: Always` (Kubernetes 1.29).
   extraContainers: []
   extraInitContainers: []
   podLabels: {}
   podAnnotations: {}
   nodeSelector: {}
-  # Added to the rule of podAntiAffinity.
+  # Added to the rule of podAntiAffinity. Jobs get the nodeAffinity of the pods that run the gateways.
   affinity: {}
   tolerations: []
 
@@ -143,7 +149,7 @@ gateway:
   # `corsOrigins`, `trustedProxies`, `service` and `tls` apply to all modes.
   # Origins whose web pages may call the HTTP API, such as https://app.example.com, or "*" for all.
   corsOrigins: []
-  # Addresses or CIDR ranges of the ingress controller and other proxies: see docs/operations/proxy.md. Without them,
+  # Addresses or CIDR ranges of the ingress controller and other proxies: see docs/operations/network.md. Without them,
   # clients have an unknown address, so policies that test aws:SourceIp refuse them.
   trustedProxies: []
   # trafficDistribution is PreferClose (the same zone; Kubernetes 1.31), PreferSameZone or PreferSameNode (1.34).
@@ -168,7 +174,8 @@ gateway:
   affinity: {}
   tolerations: []
 
-# The S3 API, behind a Service named s3. It uses the certificate of gateway.tls. Applies to all modes.
+# The S3 API, behind a Service named s3. It uses the certificate of gateway.tls, which must cover that name too.
+# Applies to all modes.
 s3:
   enabled: false
   service: {type: ClusterIP, port: 8333, trafficDistribution: "", annotations: {}}
@@ -182,7 +189,7 @@ s3:
   # The endpoint in the Location of uploads and in the console, such as https://s3.example.com.
   publicUrl: ""
 
-# Tenants, buckets and keys, which a Job creates with `hay apply`: see docs/apply.md. Applies to all modes.
+# Tenants, buckets and keys, which a Job creates with `hay apply`: see docs/guides/apply.md. Applies to all modes.
 apply:
   # If this is empty, there is no Job.
   document: {}
@@ -198,7 +205,7 @@ apply:
   tokenSecret: ""
   resources: {requests: {cpu: 50m, memory: 64Mi}, limits: {memory: 512Mi}}
 
-# Accepts the tokens of an OpenID Connect issuer: see docs/pod-identities.md. Applies to all modes.
+# Accepts the tokens of an OpenID Connect issuer: see docs/guides/users.md. Applies to all modes.
 oidc:
   issuer: ""
   audience: haystore
@@ -207,7 +214,7 @@ oidc:
   # Each has `role`, `claims`, `tenant` and optionally `groups` and `max_duration` (15m to 12h).
   rules: []
 
-# Single sign-on for the console and `hay login`: see docs/single-sign-on.md. Applies to all modes.
+# Single sign-on for the console and `hay login`: see docs/guides/users.md. Applies to all modes.
 sso:
   issuer: ""
   clientId: ""
@@ -220,7 +227,7 @@ sso:
   # As in oidc.rules.
   rules: []
 
-# The CSI driver, which gives directories to pods as volumes: see docs/mount.md. Applies to all modes.
+# The CSI driver, which gives directories to pods as volumes: see docs/guides/mount.md. Applies to all modes.
 csi:
   enabled: false
   # Each release in a Kubernetes cluster needs its own. Volumes store it, so it cannot change.
@@ -328,7 +335,8 @@ offsite:
 # For a restore drill: no pod writes to or deletes from the buckets of tiers.cold and offsite.
 bucketsReadOnly: false
 
-# The master key: see docs/encryption.md. Only gateways, `server` pods and filer.restore get it. Applies to all modes.
+# The master key: see docs/operations/keys.md. Only gateways, `server` pods and filer.restore get it.
+# Applies to all modes.
 encryption:
   # A Secret with the entry `master.key`.
   existingSecret: ""
@@ -348,9 +356,10 @@ encryption:
     # A Secret with the entry `ca.crt`, unless Vault's certificate is publicly trusted.
     caSecret: ""
   # While the key moves, the one that wraps new secrets: local, vault or second-vault. Empty for vault if it is set.
+  # Upgrade once for each step of the move. A second Vault key's flags go into server.extraArgs or gateway.extraArgs.
   source: ""
 
-# Each entry keeps a directory current in another store: see docs/mirror.md. Applies to all modes.
+# Each entry keeps a directory current in another store: see docs/operations/mirror.md. Applies to all modes.
 # Fence its target with `hay failover protect` first.
 mirrors: []
 #  - name: datasets
@@ -374,9 +383,10 @@ mirrors: []
 
 postgresql:
   # A Secret with the database's URL. If set, the metadata is in PostgreSQL and filers have no disks.
+  # The chart installs no database. A URL without sslmode needs --insecure-no-tls in the extraArgs of server or filer.
   existingSecret: ""
   urlKey: url
-  # Keep the metadata in the distributed mode, for a database such as CockroachDB; see docs/distributed.md.
+  # Keep the metadata in the distributed mode, for a database such as CockroachDB; see docs/operations/databases.md.
   distributed: false
   # If a failover has lost commits, `continue` serves the older metadata and raises an alert. Empty for `refuse`,
   # which waits for `hay filer restored`.
@@ -393,6 +403,7 @@ ingress:
   annotations: {}
 
 # Routes of the Gateway API, as an alternative to the Ingress.
+# The Gateway must admit routes from this namespace, and have no body limit and no buffering.
 httpRoute:
   enabled: false
   # The Gateways, such as [{name: public, namespace: gateways, sectionName: https}].
@@ -426,12 +437,14 @@ monitoring:
   serviceMonitor: {enabled: false, labels: {}}
   rules: {enabled: false, labels: {}}
   dashboard: {enabled: false, labels: {grafana_dashboard: "1"}}
-  # Writes a JSON line for every request to the standard output of the gateways or `server` pods: see docs/requests.md.
+  # Writes a JSON line for every request to the standard output of the gateways or `server` pods.
+  # See docs/operations/monitoring.md.
   accessLog: false
   # Requests that take this long are logged. Empty for 5s.
   slowRequest: ""
   traces:
     # The OTLP/HTTP collector for all roles, such as http://collector.monitoring:4318. Empty for no traces.
+    # For credentials, set OTEL_EXPORTER_OTLP_HEADERS in the extraEnv of server, or of every role.
     endpoint: ""
     # The share of the requests without a `traceparent` header that are traced.
     sampleRatio: 0.01

@@ -1,4 +1,4 @@
-//! Encryption of metadata backups that are stored in volumes (docs/design/backups.md).
+//! Encryption of metadata backups that are stored in volumes (docs/design/recovery.md).
 //!
 //! Such a backup is needed when the metadata, including all secrets, is lost. Each part therefore starts with
 //! its own wrapped secret, and can be decrypted with only the master key.
@@ -9,6 +9,9 @@
 //!  │ version │ n │ master key │ m │ wrapped secret │ ciphertext: see format  │
 //!  └─────────┴───┴────────────┴───┴────────────────┴─────────────────────────┘
 //! ```
+//!
+//! Encrypting parts with the master key directly would cost one Vault call per MiB, and a secret kept by the client
+//! could be lost. Part 0, which describes the backup, stays in plaintext, so listing backups needs no master key.
 
 use std::sync::Arc;
 

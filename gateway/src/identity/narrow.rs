@@ -1,10 +1,14 @@
-//! Narrow tokens: presigned grants that are sent as bearer tokens (docs/design/sharing.md).
+//! Narrow tokens: presigned grants that are sent as bearer tokens (docs/design/tenants.md).
 //!
 //! ```text
 //! hayn_ │ the path within its tree, in unpadded base64url │ . │ the grant's signature
 //! ```
 //!
 //! The signature has the kind [`UrlKind::Token`], which is not valid in a URL. No other kind is valid in a token.
+//!
+//! A holder is a visitor, who must learn nothing about the tenant. Its uploads always store their bytes, so that their
+//! speed reveals no duplicate. Its idempotency keys are private to the token, and its errors omit quota figures. It can
+//! set no user metadata, because clients take some files for symlinks by their metadata.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

@@ -5,6 +5,9 @@
 //! otherwise be stored as the client's data.
 //!
 //! The directory must be on a disk. On a tmpfs, spilled data stays in memory, outside all budgets.
+//!
+//! Spill files leave 64 MiB free above the free-space reserve, and beyond their first GiB take at most half of the
+//! usable space. Each body has its own file, because one large file would need an allocator.
 
 mod cipher;
 mod closer;

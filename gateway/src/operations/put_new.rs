@@ -2,6 +2,14 @@
 //!
 //! Each commit requires that its path is free, so concurrent writes cannot overwrite each other. The loser of a race
 //! commits the bytes that it has already received under the next name.
+//!
+//! Upload links of folders use this. Storing under a temporary name and renaming would show that name in the change
+//! feed and in a bucket's versions.
+//!
+//! The filer collects the new copy of a refused single-chunk file, so the gateway appends that chunk again from memory.
+//!
+//! If none of six names is free, or after two lost races, the gateway takes a random number below 10¹², which a visitor
+//! cannot occupy beforehand.
 
 use std::sync::Arc;
 

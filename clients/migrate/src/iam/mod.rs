@@ -3,6 +3,11 @@
 //! Each key gets one policy that makes MinIO's decisions. Its user gets the weakest grants on whole buckets
 //! that cover this policy. Where the two stores cannot agree, the key gets less access, and a note reports
 //! that.
+//!
+//! A policy cannot be translated if it has the wildcard `?`, a variable other than `${aws:username}` and
+//! `${aws:userid}`, a condition that means something else here, or more than 20 KiB afterwards. The same holds if a
+//! service account's pattern overlaps its user's only in part. No migrated key can store an ACL, because that would
+//! publish what MinIO kept private.
 
 mod actions;
 mod conditions;
@@ -198,7 +203,7 @@ impl Translator<'_> {
     }
 
     fn note_the_rest(&mut self, export: &Export) {
-        let external = "it comes from LDAP or OpenID Connect; see docs/users.md#openid-connect";
+        let external = "it comes from LDAP or OpenID Connect; see docs/guides/users.md#openid-connect";
         for name in export.external_mappings.keys().filter(|name| !export.users.contains_key(*name)) {
             self.leave_out(format!("user {name}"), external);
         }

@@ -1,4 +1,6 @@
 //! Sets and removes the fence of a directory outside a failover.
+//!
+//! After a crash in `protect`, the directory stays read-only until the command is repeated, or it is released.
 
 use hay_api::{FenceRole, FenceSettings};
 

@@ -2,6 +2,9 @@
 //!
 //! Each changed range is split into full chunks and a shorter *remainder*. The upload has all full chunks first, so the
 //! server keeps them as they arrive. It stores only the remainders again.
+//!
+//! Changed ranges are not chunked by content. If the base saves less than 10%, in chunks and blocks together, the
+//! client sends the whole file, whose chunks then follow the directory's policy.
 
 use std::cmp::Reverse;
 use std::ops::Range;

@@ -1,6 +1,10 @@
 //! Combines the concurrent transfers of small files into batch requests.
 //!
 //! A batch is attempted once. Whatever it leaves undecided is transferred singly, with the usual retries and errors.
+//!
+//! Files of up to 256 KiB qualify. A batch is sent when it reaches 128 files or 2 MiB, or after 3 ms without another
+//! file. Each write keeps its idempotency key, so it applies once. After a failed or overloaded batch, the next 2,048
+//! files go singly, because the server may be overloaded or limit the rate.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -3,6 +3,12 @@
 //! A forced recovery starts a new group, which *supersedes* its *ancestors*: the group that the survivor belonged
 //! to, and those that this one had superseded. Two groups that share an ancestor, while neither supersedes the
 //! other, are *rivals*. Both may have acknowledged writes, so only an operator can choose between them.
+//!
+//! A forced recovery adds every recorded successor and rival to the ancestors, so one command settles both.
+//!
+//! A master's recovery skips its range of volume ids once for each member with a lower id, in addition to its own
+//! skip, and 16 times for each competing recovery that it knows of. Recoveries from different members of one group
+//! therefore assign different volume ids.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -157,7 +163,7 @@ pub(crate) const SUPERSEDED: &str = "was superseded by the forced recovery at";
 pub(crate) fn superseded_message(group: &str, successor: &Competitor) -> String {
     format!(
         "this {group} {SUPERSEDED} {}, and neither votes nor serves. Stop it and run `hay cluster rejoin` on its \
-         directory; to keep its history instead, see docs/operations/disaster-recovery.md",
+         directory; to keep its history instead, see docs/operations/recovery.md",
         successor.address
     )
 }

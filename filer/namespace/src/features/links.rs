@@ -3,7 +3,19 @@
 //! A link grants nothing. The caller is checked at the target, in the same snapshot, as if it had named the
 //! target directly. A revocation therefore disables the link in the same commit, and a link reveals nothing
 //! that the caller could not otherwise see. Links are followed only once, so there are no cycles
-//! (docs/design/sharing.md).
+//! (docs/design/tenants.md).
+//!
+//! The target is a path, so the link follows a file that a rename replaces. The link also stores the id of its first
+//! target. For a caller without access, that id distinguishes the errors `link_revoked` (it still exists) and
+//! `link_dangling` (it is gone), without revealing a new entry at the path.
+//!
+//! Writes follow the link of an ordinary user or another tenant only once it is accepted, because it could redirect
+//! them even after its creator lost access. The acceptance names the target and records the link's path, since an
+//! editor can replace or move the link. Checking the creator's rights would cost a lookup, and fail once the creator is
+//! deleted. Administrator rights do not apply through a link, so a malicious one cannot exploit them.
+//!
+//! A tenant's own link needs acceptance too after another tenant renames it, or after any move if it was created in a
+//! directory that the target's tenant could edit. Writes do not follow links in another tenant's tree.
 
 use hay_common::audit::{Action as AuditAction, Event};
 use hay_common::error::ErrorCode;
@@ -37,7 +49,7 @@ pub use hay_metadata::shares::CreateLink;
 
 /// First state-machine version with links.
 pub const SINCE: u8 = 3;
-/// First version in which links created by ordinary users cannot be written through (docs/design/sharing.md).
+/// First version in which links created by ordinary users cannot be written through (docs/design/tenants.md).
 const READ_ONLY_SINCE: u8 = 4;
 
 /// Creates a link in the tree of `auth`. The receiving tenant consents either by using its own token or by

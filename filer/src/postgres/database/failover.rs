@@ -1,7 +1,13 @@
-//! Notices that the database has lost acknowledged commits (docs/design/postgresql.md).
+//! Notices that the database has lost acknowledged commits (docs/design/partitioning.md).
 //!
 //! A connection is *checked* before its first use: the database must have every [mark](Marks) that the filer knows.
 //! A filer that misses one records the loss there, for the other filers and for later starts.
+//!
+//! A row of marks that lacks its last acknowledged number is not advanced, so later commits cannot hide a loss.
+//! Ticks, sessions, location hints and the times of key use get no mark, because their loss is harmless.
+//!
+//! A starting filer deletes the week-old marks of ended processes, and records up to which time, so that these are
+//! not missed. The distributed mode has no marks.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;

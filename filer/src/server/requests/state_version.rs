@@ -1,6 +1,12 @@
 //! Raises the state-machine version through the log once all filers support it (docs/design/metadata.md).
 //!
 //! A command or job waits until its version is active, so the code that proposes has no branches for older versions.
+//!
+//! The switch is automatic, because operators would forget a manual one or use it too early. Negotiation in
+//! messages would miss offline members.
+//!
+//! Background jobs start once the protocol's version is active. A command waits for it for up to 2 seconds, and then
+//! fails as `unavailable`.
 
 use std::sync::Arc;
 

@@ -1,10 +1,15 @@
-//! Content-defined chunking: FastCDC with a table derived from a secret (docs/design/large-files.md).
+//! Content-defined chunking: FastCDC with a table derived from a secret (docs/design/contents.md).
 //!
 //! A hash rolls over the last 64 bytes, and a chunk ends where the hash is below a threshold. The threshold
 //! is lower before [`CDC_TARGET_BYTES`] than after it, so most chunks are close to that size. Boundaries
 //! depend only on the data and the chunk's start, not on how the bytes arrive.
 //!
 //! The boundaries must never change, or new files would no longer deduplicate against stored ones.
+//!
+//! Only a file's first TiB is chunked this way, to limit the number of chunks.
+//!
+//! The hash's 256-entry table is derived from the secret by HMAC-SHA-256. The `fastcdc` crate cannot stream, and a seed
+//! mixed into its public table could be guessed a few bits at a time.
 
 use std::sync::Arc;
 

@@ -1,4 +1,9 @@
 //! Chooses a volume's scheme, and the servers of its shards.
+//!
+//! The setting `erasure: auto` chooses the scheme by the number of hosts. It counts those that are down but hold data,
+//! so that volumes coded during a restart do not get fewer shards.
+//!
+//! A volume has M + 1 indexes if there are that many hosts. Coding waits while an outage would leave it with fewer.
 
 use std::collections::BTreeSet;
 

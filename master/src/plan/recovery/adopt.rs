@@ -3,6 +3,9 @@
 //!
 //! Adoption requires an operator. Otherwise a long-absent server or a copied disk would bring back deleted
 //! volumes by itself.
+//!
+//! Random or clock-based volume ids would avoid collisions but always have ten digits. Masters without any volume first
+//! wait for the servers that have begun to report. Skipped volumes are never reported as deleted.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,6 @@
 //! Creates and recognises restored symlinks below a [`LocalRoot`].
+//!
+//! No download writes through a restored symlink.
 
 use hay_common::random::Random;
 

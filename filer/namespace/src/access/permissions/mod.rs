@@ -1,8 +1,12 @@
 //! Permissions: the access that tenants grant in their trees, stored as relationship tuples
-//! (docs/design/access-control.md).
+//! (docs/design/tenants.md).
 //!
 //! A tuple names an entry by its permanent id. A renamed file therefore keeps its grants, and a new entry at
 //! a deleted entry's path has none.
+//!
+//! Each tuple is stored by object and by subject, and a flag in each entry saves the lookup if it has none.
+//!
+//! Any grant authorises the internal calls that continue a transfer, because only gateways know their manifest ids.
 
 use std::ops::Range;
 

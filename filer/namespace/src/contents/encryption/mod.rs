@@ -1,4 +1,4 @@
-//! Metadata for encryption at rest (docs/design/encryption.md): policies, secrets and wrapped keys.
+//! Metadata for encryption at rest (docs/design/tenants.md): policies, secrets and wrapped keys.
 //!
 //! The filer never sees an unwrapped key or the plaintext of an encrypted content. It stores the
 //! per-directory policies and the secrets, wrapped by master keys, from which content keys are derived. It
@@ -8,6 +8,10 @@
 //!
 //! A *secret* (*domain key* in the schema) is the key from which content keys are derived; it is stored
 //! *wrapped*, that is, encrypted with a master key.
+//!
+//! A tree's policies share one row, because a flag per directory would make every PUT read all ancestors. When a tenant
+//! uploads a content again under a stricter policy, all its files with that content switch to the new copy. Background
+//! deduplication merges only copies with the same secret.
 
 use hay_common::encryption::{Encryption, KeyMaterial, RequiredEncryption, WrappedKey};
 use hay_common::error::ErrorCode;

@@ -1,10 +1,16 @@
-//! Manifest leaves shared between large files (docs/design/large-files.md).
+//! Manifest leaves shared between large files (docs/design/contents.md).
 //!
 //! A file starts with its chunks in its own manifest rows. After it is published, a background job
 //! deduplicates the manifest: each full leaf of its hash tree moves into a separate manifest, and the file
 //! keeps one row that points to it. All of the tenant's files with the same leaf of 1,024 chunks share it.
 //! Reads return the same chunks, and each chunk stays referenced as long as a file contains it.
 //! The *tail* is the chunks after the last leaf.
+//!
+//! Access is checked on the file; leaves cannot be read directly. The command that completes a resumable upload of up
+//! to 4,096 chunks shares its leaves itself, so that an append does not have to repack them.
+//!
+//! A leaf's id derives from its hash, so it needs no index, and its UUID version keeps it apart from other manifests.
+//! Storing leaves in volumes would add a disk read, and split reference counts between systems that fail independently.
 
 mod dedup;
 mod head;

@@ -1,10 +1,16 @@
-//! Sharing between tenants by reference (docs/design/sharing.md).
+//! Sharing between tenants by reference (docs/design/tenants.md).
 //!
 //! A tenant shares a file or directory and hands out the share's reference, a secret string. Another tenant
 //! imports with that reference and gets its own entries on the same copies. No bytes move, and the owner's
 //! later changes do not affect the importer. The owner can still revoke the share: imported entries record
 //! their share, and each read checks whether it is revoked. Revocation writes one row and takes effect with
 //! its commit.
+//!
+//! Ordinary users and other tenants' grantees can neither share nor import, because that gives away the tenant's files
+//! or spends its quota.
+//!
+//! A revocation's 18-byte row stays forever, because removing it would need a count that every importer's delete
+//! updates.
 
 use hay_common::audit::{Action as AuditAction, Event};
 use hay_common::error::ErrorCode;

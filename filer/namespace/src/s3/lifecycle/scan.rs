@@ -1,4 +1,9 @@
 //! Finds expired items, in bounded steps that only read.
+//!
+//! Expiry scans a bucket's rows instead of keeping an index by due time, which every write and every change of a rule
+//! would have to update. A scan notes the earliest time at which a row can expire. Later passes skip the bucket until
+//! then, or, if its tenant has changed anything, until the next midnight. New rules, a restart and an expiry cause
+//! another scan.
 
 use std::ops::Range;
 
