@@ -172,6 +172,13 @@ function drawTotals() {
 
 /** The files that the notice about replacing describes, and the policy at that time. */
 let noticeSubject = '';
+/** The paths that the notice on the page covers. */
+let noticedPaths = new Set();
+let [drawnAt, hasChanged] = [0, false];
+uploads.subscribe(() => (hasChanged = true));
+
+/** A row offers to replace its file only below the finished notice, whose arrival would move the buttons. */
+const awaitsNotice = ({ state, existingPath }) => ['conflict', 'skipped'].includes(state) && !noticedPaths.has(existingPath);
 
 /** Warns if the user can replace a file that may not be kept. */
 async function drawReplaceNotice() {
@@ -185,10 +192,9 @@ async function drawReplaceNotice() {
   const warnings = { lost: `${IRREVERSIBLE} ${recovery.text}`, unknown: recovery.text };
   const warning = warnings[recovery.outcome];
   $('replace-notice').textContent = warning ? `Before you replace a file: ${warning}` : '';
+  noticedPaths = new Set(paths);
+  hasChanged = true;
 }
-
-let [drawnAt, hasChanged] = [0, false];
-uploads.subscribe(() => (hasChanged = true));
 
 /** Redraws the rows and the totals, if an upload has changed or is running. */
 function draw() {
@@ -205,7 +211,7 @@ function draw() {
   for (const upload of queue.values()) {
     if (!rows.has(upload)) rows.set(upload, new Row(upload));
     if (isDue) rows.get(upload).measureSpeed(seconds);
-    rows.get(upload).draw();
+    if (!awaitsNotice(upload)) rows.get(upload).draw();
   }
   drawTotals();
   drawReplaceNotice();
