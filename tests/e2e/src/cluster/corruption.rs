@@ -295,8 +295,9 @@ async fn wait_for_majority(cluster: &mut Cluster, role: &str) {
         let response = probe.try_send(reqwest::Method::GET, "/readyz", &[], "").await;
         let response = response.map_err(|error| error.to_string())?;
         assert_eq!(response.status, 503, "{}", response.text());
-        let explains =
-            ["log/state is corrupt", "disaster-recovery"].iter().all(|text| response.text().contains(text));
+        let explains = ["log/state is corrupt", "operations/recovery.md"]
+            .iter()
+            .all(|text| response.text().contains(text));
         if explains { Ok(()) } else { Err(response.text()) }
     })
     .await;
