@@ -124,7 +124,7 @@ async fn two_damaged_members_keep_their_files() {
     for (n, waiting) in followers.into_iter().zip(waiting) {
         waiting.is_refused(2).await;
         let reason = waiting.reason.lock().clone();
-        assert!(reason.contains("log/state is corrupt") && reason.contains("disaster-recovery"), "{reason}");
+        assert!(reason.contains("log/state is corrupt") && reason.contains("recovery.md"), "{reason}");
         assert!(cluster.quarantines(n).is_empty() && cluster.config(n).dir.join("identity").exists());
         waiting.task.abort();
     }
