@@ -21,8 +21,9 @@ const PURGING: &str = "--snapshot-every=100";
 /// Keeps the filer from rewriting entries in the background, so that each entry is in one table.
 const UNSTAGED: &str = "--stage-max=0";
 
+/// The names are long, so that the entries fill more blocks of each table than background jobs read and cache.
 fn name(n: u64) -> String {
-    format!("dir/{n:03}-file-{n:03}.txt")
+    format!("dir/{n:03}-{}-file-{n:03}.txt", "x".repeat(200))
 }
 
 fn content(n: u64) -> Vec<u8> {
@@ -207,7 +208,7 @@ async fn flipped_byte_loses_nothing_on_memory() {
 async fn corruption_that_a_read_finds_is_repaired_by_a_restart() {
     // LevelDB's cache holds a small database from the start, so its reads would not notice.
     for engine in if is_soak_run() { vec![ROCKSDB, PER_TENANT] } else { vec![ROCKSDB] } {
-        let mut server = stopped_server(&[engine, &[PURGING]].concat()).await;
+        let mut server = stopped_server(&[engine, &[PURGING, UNSTAGED]].concat()).await;
         server.restart();
         // Hit every block, because the start has cached some.
         for (bytes, table) in tables(&server) {
