@@ -167,7 +167,7 @@ def test_parts_count_while_their_upload_is_open(tenant, s3, bucket):
     upload.complete(first, upload.part(2, os.urandom(5 * MIB)))
     wait_for(lambda: used(tenant, bucket), 10 * MIB)
     with fails("QuotaExceeded"):
-        s3.upload_part_copy(**Upload(s3, bucket).name, PartNumber=1, CopySource=f"{bucket}/object")
+        s3.upload_part_copy(**Upload(s3, bucket, "copy").name, PartNumber=1, CopySource=f"{bucket}/object")
 
 
 def test_a_file_of_several_chunks_can_fill_the_quota(tenant, s3, bucket):
