@@ -71,7 +71,15 @@ end_to_end() {
     local status=0
     step "end-to-end tests" rust_tests "${e2e[@]}" -- --skip interop --skip _in_soak "${short_tests[@]/#/--skip=}" ||
         status=1
-    TMPDIR=$HAY_FAST_TMPDIR step "S3 tests (embedded)" s3_tests -m "not interop and not soak" || status=1
+    TMPDIR=$HAY_FAST_TMPDIR step "S3 tests (embedded)" s3_tests -m "not interop and not soak" -k "not test_mirror" ||
+        status=1
+    return $status
+}
+
+# These follow the unit tests, so that both cores stay busy until the end.
+other_system_tests() {
+    local status=0
+    TMPDIR=$HAY_FAST_TMPDIR step "mirror tests" s3_tests -m "not interop and not soak" -k test_mirror || status=1
     step "Python package" python_tests clients/python || status=1
     # PostgreSQL, HTTPS and a cluster, for the tests that depend most on the metadata. `make release-check` runs them all.
     step "S3 tests (postgres)" s3_tests --backend postgres -m "not interop and not soak" \
@@ -98,6 +106,7 @@ crates() {
         --lib --bins --examples --test e2e || status=1
     step doctests doctests || status=1
     run_beside store_tests other_tests || status=1
+    other_system_tests || status=1
     return $status
 }
 rest() {
