@@ -115,7 +115,7 @@ const RESTORE = {
 export const RestoreSelectionDialog = (batch) => {
   const newestFirst = batch.entries.toSorted((a, b) => itemOf(b).id - itemOf(a).id);
   const prepare = async () => {
-    await confirmVersionLoss(newestFirst.filter(({ item }) => item.may_restore).map(pathOf));
+    await confirmVersionLoss(newestFirst.filter((entry) => itemOf(entry).may_restore).map(pathOf));
     return {};
   };
   return html`
