@@ -234,7 +234,7 @@ def try_new_clients(cluster, balancer):
     done = subprocess.run(
         [hay_binary(), "ls", "/"], env=environment, capture_output=True, text=True, check=False
     )
-    assert done.returncode == 5 and "it runs release 0.4.0" in done.stderr, done.stderr
+    assert done.returncode == 5 and "needs servers of 0.5.0" in done.stderr, done.stderr
 
 
 def require_refusal(cluster, message):
