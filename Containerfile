@@ -79,6 +79,8 @@ CMD ["server", "/data"]
 FROM runtime-${VARIANT} AS prebuilt
 COPY THIRD-PARTY-NOTICES /usr/share/doc/haystore/
 COPY hay /usr/local/bin/hay
+# A binary from another machine may need libraries that the base lacks.
+RUN ["hay", "--version"]
 
 FROM ${BUILDER} AS build
 WORKDIR /src

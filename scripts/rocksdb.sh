@@ -21,6 +21,10 @@ link_static() {
     static=$cache/rocksdb-$version-$compiler-$(sha256sum <scripts/build-rocksdb.sh | cut -c1-8)
     mkdir -p "$static" .cache
     [ "$(readlink .cache/rocksdb)" = "$static" ] || ln -sfn "$static" .cache/rocksdb
+    # The linker searches this directory first, and so takes the static C++ library too. The shared one of a compiler
+    # that is newer than the system's is missing where packages and images run.
+    archive=$(g++ -print-file-name=libstdc++.a)
+    [ ! -f "$archive" ] || [ -e "$static/libstdc++.a" ] || ln -sf "$archive" "$static/libstdc++.a"
 }
 
 compile_static() {

@@ -15,7 +15,7 @@ MIT AND Apache-2.0 WITH LLVM-exception.
 """
 GCC_NOTICE = """\
 Copyright (C) Free Software Foundation, Inc.
-GCC's start-up files, the static part of libgcc and the templates of libstdc++ are under the GNU General
+GCC's start-up files, the static part of libgcc and libstdc++ are under the GNU General
 Public License, version 3 or later, with the GCC Runtime Library Exception.
 """
 GLIBC_NOTICE = """\
