@@ -43,10 +43,11 @@ stage /usr "$deb"
 gzip -9n "$deb"/usr/share/man/man1/*.1
 mv "$deb/usr/share/doc/haystore/LICENSE" "$deb/usr/share/doc/haystore/copyright"
 install -D -m 644 deploy/systemd/haystore.default "$deb/etc/default/haystore"
+# Debian's own libraries come first, because a separately installed compiler's belong to no package.
 # dpkg-shlibdeps insists on a source package's control file, but reads nothing from it.
 mkdir "$work/debian"
 touch "$work/debian/control"
-libraries=$(cd "$work" && dpkg-shlibdeps -l"/usr/$system/lib" -O deb/usr/bin/hay 2>shlibdeps.log) \
+libraries=$(cd "$work" && dpkg-shlibdeps -l"/usr/$system/lib" -l"/lib/$system" -O deb/usr/bin/hay 2>shlibdeps.log) \
     || { cat "$work/shlibdeps.log" >&2; exit 1; }
 # The cross-compiler's libraries have other package names than those of the machine that installs the .deb.
 libraries=$(echo "$libraries" | sed "s/-$architecture-cross//g; s/:$architecture//g")
