@@ -472,7 +472,11 @@ pub const OFFSITE_CONFIRMATION_INTERVAL: Duration = Duration::from_secs(30);
 pub const OFFSITE_CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a starting single server tries to record the origin of its cluster key.
 pub const OFFSITE_RECORD_KEY_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long the leader holds a query about that point. It is below the time that a caller gives one member.
+/// How long a point waits for the masters' replica count.
+pub const OFFSITE_REPLICA_COUNT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The interval at which a restored store tries to return to its replica count.
+pub const OFFSITE_REPLICA_COUNT_INTERVAL: Duration = Duration::from_secs(5);
+/// How long the leader holds a query about the last recovery point. It is below the time that a caller gives one member.
 pub const OFFSITE_LAST_POINT_POLL: Duration = Duration::from_secs(1);
 /// The interval at which a restored store checks the age of its hold.
 pub const OFFSITE_HOLD_CHECK_INTERVAL: Duration = Duration::from_secs(3_600);

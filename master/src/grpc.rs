@@ -225,8 +225,11 @@ impl master_server::Master for MasterCore {
         &self,
         request: Request<v1::SetReplicasRequest>,
     ) -> Result<Response<v1::ReplicaChange>, Status> {
-        let v1::SetReplicasRequest { all, volumes, replicas, dry_run } = request.into_inner();
+        let v1::SetReplicasRequest { all, volumes, replicas, dry_run, lost } = request.into_inner();
         let replicas = replica_count("set_replicas_request.replicas", replicas)?;
+        if let Some(lost) = lost {
+            return self.reply(self.restore_replicas(replicas, lost.overridden).await);
+        }
         let volumes = (!all).then(|| volumes.into_iter().map(VolumeId).collect());
         self.reply(self.set_replicas(volumes, replicas, dry_run).await)
     }

@@ -60,7 +60,7 @@ use self::store::{Response, Store};
 /// The simulated creation time of the stores, fixed so that nothing in them expires with real time.
 const CREATED_MS: u64 = 1_700_000_000_000;
 /// The newest set of fixtures. A release that changes a stored format adds a set with the next number.
-const NEWEST: &str = "stores-29";
+const NEWEST: &str = "stores-30";
 const ENGINES: [&str; 3] = ["rocksdb", "leveldb", "memory"];
 const MIB: usize = 1 << 20;
 
@@ -106,12 +106,12 @@ macro_rules! test_sets {
 }
 
 // The newest set of each release.
-test_sets!(released_stores_open_and_accept_writes: stores_1, stores_6, stores_12, stores_19, stores_25, stores_29);
+test_sets!(released_stores_open_and_accept_writes: stores_1, stores_6, stores_12, stores_19, stores_25, stores_30);
 // The sets between them, which only the release check opens.
 test_sets!(
     other_stores_open_in_soak: stores_2, stores_3, stores_4, stores_5, stores_7, stores_8, stores_9, stores_10,
     stores_11, stores_13, stores_14, stores_15, stores_16, stores_17, stores_18, stores_20, stores_21, stores_22,
-    stores_23, stores_24, stores_26, stores_27, stores_28
+    stores_23, stores_24, stores_26, stores_27, stores_28, stores_29
 );
 
 #[test]

@@ -75,6 +75,8 @@ pub struct ClusterStatus {
     pub masters_problem: Option<String>,
     /// Replica count of new volumes.
     pub replicas: u32,
+    /// That count comes from `hay volume set-replicas --all`, and not from the settings.
+    pub replicas_overridden: bool,
     /// Number of under-replicated or unreadable volumes.
     pub volumes_under_replicated: u32,
     /// The first few of their ids.

@@ -57,7 +57,9 @@ pub fn roles(rpc: Rpc) -> &'static [Role] {
         Rpc::MasterExchangeCommitMarks => &[Filer],
         Rpc::MasterVolumeMap | Rpc::MasterWatchVolumeMap => &[Gateway, VolumeServer, Filer, Admin],
         Rpc::MasterClusterStatus => &[Master, Gateway, VolumeServer, Filer, Admin],
-        Rpc::MasterListVolumeFaults | Rpc::MasterAbandonVolume => &[Gateway, Filer, Admin],
+        Rpc::MasterListVolumeFaults | Rpc::MasterAbandonVolume | Rpc::MasterSetReplicas => {
+            &[Gateway, Filer, Admin]
+        }
         Rpc::MasterRepairVolume
         | Rpc::MasterChangeMasters
         | Rpc::MasterScrubMasters
@@ -72,7 +74,6 @@ pub fn roles(rpc: Rpc) -> &'static [Role] {
         | Rpc::MasterDrainServer
         | Rpc::MasterSetMaintenanceWindow
         | Rpc::MasterBalanceVolumes
-        | Rpc::MasterSetReplicas
         | Rpc::MasterGetMaintenanceStatus => &[Gateway, Admin],
 
         // Clients ask a member which group it belongs to, and learn nothing else.

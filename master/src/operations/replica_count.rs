@@ -12,7 +12,9 @@ use crate::error::ChangeError;
 use crate::limits::{SET_REPLICAS_BATCH_VOLUMES, URGENT_PLAN_EVERY};
 use crate::live::ServerCommand;
 use crate::operations::maintenance::{MaintenanceError, check_reported, volume_count};
-use crate::plan::{CountChange, SurplusPlan, View, differing_volumes, plan_count, plan_surplus};
+use crate::plan::{
+    CountChange, SurplusPlan, View, differing_volumes, plan_count, plan_restored_count, plan_surplus,
+};
 use crate::state::{Command, Configuration};
 
 /// The progress of the search for surplus replicas in this term.
@@ -68,12 +70,51 @@ impl MasterCore {
                 // Include volumes that were created since planning. No more can get the old count.
                 to_set = self.with_view(|view| differing_volumes(view, replicas))?;
             }
-            for batch in to_set.chunks(SET_REPLICAS_BATCH_VOLUMES) {
-                self.change_maintenance(&Command::SetReplicas { replicas, volumes: batch.to_vec() }).await?;
-            }
+            self.commit_counts(replicas, &to_set).await?;
             tracing::info!(replicas, volumes = to_set.len(), all = volumes.is_none(), "replica count set");
         }
         Ok(ReplicaChange { dry_run, replicas, volumes: volume_count(pending), copy_bytes, freed_bytes })
+    }
+
+    /// Raises the counts of a restored store to that of the lost one. A higher count stays, and so does one that an
+    /// operator has set since. `--replicas` stays too, unless the lost store's count overrode it.
+    ///
+    /// # Errors
+    /// See [`MaintenanceError`]. After an error, repeat the call.
+    pub async fn restore_replicas(
+        &self,
+        replicas: u8,
+        was_overridden: bool,
+    ) -> Result<ReplicaChange, MaintenanceError> {
+        let (present, is_overridden) = self.with_view(|view| {
+            (view.state.configuration.replicas, view.state.maintenance.overridden_replicas.is_some())
+        })?;
+        let is_chosen = is_overridden || self.replicas.is_some() && !was_overridden;
+        let mut raised = Vec::new();
+        if present == replicas || present < replicas && !is_chosen {
+            let plan = |view: &View<'_>| {
+                check_reported(view)?;
+                plan_restored_count(view, replicas)
+                    .map_err(|shortfall| MaintenanceError::CannotReplicate(replicas, shortfall))
+            };
+            raised = self.with_view(plan)??;
+            if was_overridden && !is_overridden {
+                self.change_maintenance(&Command::SetDefaultReplicas(replicas)).await?;
+            } else if present < replicas {
+                self.change_maintenance(&Command::Configure(Configuration { replicas })).await?;
+            }
+            self.commit_counts(replicas, &raised).await?;
+            tracing::info!(replicas, volumes = raised.len(), "replica count of the lost store restored");
+        }
+        let volumes = volume_count(raised.len());
+        Ok(ReplicaChange { dry_run: false, replicas, volumes, copy_bytes: 0, freed_bytes: 0 })
+    }
+
+    async fn commit_counts(&self, replicas: u8, volumes: &[VolumeId]) -> Result<(), MaintenanceError> {
+        for batch in volumes.chunks(SET_REPLICAS_BATCH_VOLUMES) {
+            self.change_maintenance(&Command::SetReplicas { replicas, volumes: batch.to_vec() }).await?;
+        }
+        Ok(())
     }
 
     /// Removes surplus members from some volumes, if a step is due.

@@ -138,6 +138,7 @@ impl MasterCore {
             not_ready,
             servers_unknown,
             replicas: state.configuration.replicas.into(),
+            replicas_overridden: state.maintenance.overridden_replicas.is_some(),
             warnings: warnings(&view, &group, previous_replicas, &survey),
             volumes_under_replicated: u32::try_from(survey.under_replicated).unwrap_or(u32::MAX),
             survey_provisional: survey.is_provisional,

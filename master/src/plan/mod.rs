@@ -59,7 +59,7 @@ pub use recovery::salvage::{SalvageStep, plan_salvages, salvage_problem};
 pub use redistribution::balance::{BalancePlan, BalanceRequest, balance_blocker, plan_balance};
 pub use redistribution::drain::{check_drain, continue_drain, drain_problem, holdings, plan_drain};
 pub use redistribution::replica_count::{
-    CountChange, SurplusPlan, differing_volumes, plan_count, plan_surplus,
+    CountChange, SurplusPlan, differing_volumes, plan_count, plan_restored_count, plan_surplus,
 };
 pub use redistribution::shards::{DrainCursors, drain_shards};
 pub use repair::automatic::{HealPass, Healing, StaleScan, scan_stale, superseded_members};

@@ -67,6 +67,31 @@ async fn only_a_changed_flag_undoes_set_replicas() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn restored_count_yields_to_a_flag_unless_it_overrode_one() {
+    for (flag, (lost, was_overridden), expected) in [
+        (None, (2, false), (2, false)),
+        (None, (2, true), (2, true)),
+        (Some(1), (2, false), (1, false)),
+        (Some(1), (2, true), (2, true)),
+        (Some(2), (2, true), (2, true)),
+        (Some(2), (1, true), (2, false)),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        let harness = Harness::start_with(dir.path(), flag).await;
+        let _servers = connect_all(&harness, &[1, 2]).await;
+        assert_eq!(code(harness.core.restore_replicas(3, true).await), ErrorCode::PreconditionFailed);
+        harness.core.restore_replicas(lost, was_overridden).await.unwrap();
+        let status = harness.core.status();
+        assert_eq!(
+            (status.replicas, status.replicas_overridden),
+            expected,
+            "{flag:?} {lost} {was_overridden}"
+        );
+        harness.core.shutdown().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn address_names_every_directory_of_a_process() {
     let dir = tempfile::tempdir().unwrap();
     let harness = Harness::start(dir.path()).await;

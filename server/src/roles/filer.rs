@@ -250,9 +250,9 @@ pub(crate) async fn start(
     let needles = Arc::new(Remover::new(masters.clone(), peers.clone()));
     filer.collect(CollectorConfig { gc_grace: args.filer.gc_grace, ..CollectorConfig::new(needles) });
     let lease_client = MasterClient::start(masters, env.clock.clone(), env.random.clone());
-    let needles = Writer::new(lease_client, VolumeClient::new(peers), env.random.clone());
+    let needles = Writer::new(lease_client.clone(), VolumeClient::new(peers), env.random.clone());
     filer.consolidate(replicas.clone(), needles.clone(), args.filer.gc_grace);
-    filer.ship(replicas, needles.clone());
+    filer.ship(lease_client, replicas, needles.clone());
     filer.deliver_events(env.key.clone());
     filer.reencrypt_secrets(&env.key);
     filer.pack(PackerConfig { stage_bytes_max: args.filer.stage_max, needles: Arc::new(needles) });

@@ -135,14 +135,14 @@ impl Roles {
         let needles = Arc::new(Remover::new(masters.clone(), filer_peers.clone()));
         filer.collect(CollectorConfig { gc_grace: args.filer.gc_grace, ..CollectorConfig::new(needles) });
         let lease_client = MasterClient::start(masters, env.clock.clone(), env.random.clone());
-        let needles = Writer::new(lease_client, VolumeClient::new(filer_peers), env.random.clone());
+        let needles = Writer::new(lease_client.clone(), VolumeClient::new(filer_peers), env.random.clone());
         if !args.is_past_state {
             if filer.has_unfetched_contents().await == Ok(true) {
                 super::surviving::adopt(&master, &volumes).await;
             }
             filer.consolidate(replicas.clone(), needles.clone(), args.filer.gc_grace);
             filer.record_own_key().await;
-            filer.ship(replicas, needles.clone());
+            filer.ship(lease_client, replicas, needles.clone());
             filer.deliver_events(env.key.clone());
             filer.reencrypt_secrets(&env.key);
         }

@@ -51,6 +51,17 @@ pub(crate) async fn set_replicas(
         volumes: volumes.unwrap_or_default().iter().map(|id| id.0).collect(),
         replicas: replicas.into(),
         dry_run,
+        lost: None,
     };
     Ok(into_reply(master.set_replicas(Request::new(request)).await)?.try_into()?)
+}
+
+pub(crate) async fn restore_replicas(
+    master: &DynMaster,
+    replicas: u8,
+    overridden: bool,
+) -> Result<(), Failure> {
+    let lost = Some(v1::LostCount { overridden });
+    let request = v1::SetReplicasRequest { replicas: replicas.into(), lost, ..Default::default() };
+    into_reply(master.set_replicas(Request::new(request)).await).map(drop)
 }

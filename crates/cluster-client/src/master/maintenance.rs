@@ -40,4 +40,9 @@ impl MasterClient {
     ) -> Result<ReplicaChange, Failure> {
         grpc::set_replicas(&self.0.master, volumes, replicas, dry_run).await
     }
+
+    /// Raises the counts of a restored store to that of the lost one, which an operator may have overridden.
+    pub async fn restore_replicas(&self, replicas: u8, was_overridden: bool) -> Result<(), Failure> {
+        grpc::restore_replicas(&self.0.master, replicas, was_overridden).await
+    }
 }

@@ -39,6 +39,7 @@ impl From<ClusterStatus> for v1::ClusterStatusReply {
             warnings: status.warnings,
             degraded: status.degraded,
             unmapped_data: status.unmapped_data,
+            replicas_overridden: status.replicas_overridden,
             storage_full: status.storage_full.unwrap_or_default(),
             hung_disks: status.hung_disks,
             survival: status.survival.map(|VolumeSurvival { machines, exposed_volumes, risks }| {
@@ -75,6 +76,7 @@ impl TryFrom<v1::ClusterStatusReply> for ClusterStatus {
             warnings: status.warnings,
             degraded: status.degraded,
             unmapped_data: status.unmapped_data,
+            replicas_overridden: status.replicas_overridden,
             storage_full: non_empty(status.storage_full),
             hung_disks: status.hung_disks,
             survival: status.survival.map(|v1::VolumeSurvival { machines, exposed_volumes, risks }| {

@@ -6,7 +6,7 @@ use hay_common::offsite::Placement;
 use serde::{Deserialize, Serialize};
 
 use super::Reply;
-use crate::schema::offsite::{FetchRow, SavedKeyRow, ShipperRow};
+use crate::schema::offsite::{FetchRow, ReplicaCount, SavedKeyRow, ShipperRow};
 
 /// A command that names an outdated epoch changes nothing, and replies `done: 0`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,6 +21,8 @@ pub enum OffsiteOp {
     Healed(Vec<Healed>),
     /// Replaces that row. See [`crate::features::offsite::SAVED_KEY_SINCE`].
     RecordKey(SavedKeyRow),
+    /// Stores the masters' replica count, as not pending. See [`crate::features::offsite::REPLICA_COUNT_SINCE`].
+    RecordReplicas(ReplicaCount),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -233,6 +233,8 @@ pub enum Family {
     FetchQueue = 0xab,
     /// → whether the cluster key is known to be saved outside the store.
     SavedKey = 0xac,
+    /// → the replica count of new volumes, for the masters of a restored store.
+    ReplicaCount = 0xad,
 
     // ---- the trash and snapshots: see [`super::saved`] ----
     /// {tenant} → the last set id, and the snapshots that are being created.

@@ -71,6 +71,26 @@ pub struct SavedKeyRow {
     pub is_saved: bool,
 }
 
+/// The masters' replica count of new volumes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplicaCount {
+    pub replicas: u8,
+    /// It comes from `hay volume set-replicas --all`, and not from the settings.
+    pub is_overridden: bool,
+}
+
+/// That count as of the last recovery point.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplicaCountRow {
+    pub count: ReplicaCount,
+    /// The count is that of a lost store, and the present masters have yet to get it.
+    pub is_pending: bool,
+}
+
+impl Row for ReplicaCountRow {
+    const NAME: &'static str = "replica count";
+}
+
 impl Row for SavedKeyRow {
     const NAME: &'static str = "saved key";
 }
@@ -101,6 +121,10 @@ pub fn shipper() -> Key {
 
 pub fn saved_key() -> Key {
     key(Family::SavedKey, &[])
+}
+
+pub fn replica_count() -> Key {
+    key(Family::ReplicaCount, &[])
 }
 
 pub fn source() -> Key {

@@ -172,7 +172,9 @@
 /// Version 30 adds the commands of [`APPEND_SINCE`].
 ///
 /// Version 31 adds the rules of [`SERVICE_SINCE`].
-pub const STATE_VERSION: u8 = 31;
+///
+/// Version 32 stores the replica count for a restore ([`crate::offsite::REPLICA_COUNT_SINCE`]).
+pub const STATE_VERSION: u8 = 32;
 
 /// First state-machine version with narrow tokens, provisioners, metered traffic, event rules for all tenants, uploads that
 /// borrow quota, and links that follow a renamed directory. It checks the audience of a snapshot's restore to a renamed directory.

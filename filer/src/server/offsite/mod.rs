@@ -12,6 +12,7 @@ mod monitor;
 mod original;
 mod publish;
 mod repair;
+mod replica_count;
 mod requests;
 mod reuse;
 mod saved_key;
@@ -25,7 +26,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hay_cluster_client::Writer;
+use hay_cluster_client::{MasterClient, Writer};
 use hay_common::error::Failure;
 use hay_metadata::offsite::{OffsiteStatus, PlacedContent};
 use hay_namespace::command::Op;
@@ -48,9 +49,15 @@ use crate::store::Effort;
 
 impl Filer {
     /// Starts the jobs of the off-site copy. They stop with the filer.
-    pub fn ship(&self, replicas: Arc<dyn ReadReplicas>, writer: Writer) {
+    pub fn ship(&self, masters: MasterClient, replicas: Arc<dyn ReadReplicas>, writer: Writer) {
         original::recall(&self.core, &self.config.dir);
-        self.start_job(shipper::Shipper::new(self.core.clone(), replicas.clone(), &self.config));
+        self.start_job(shipper::Shipper::new(
+            self.core.clone(),
+            masters.clone(),
+            replicas.clone(),
+            &self.config,
+        ));
+        self.start_job(replica_count::CountRestorer::new(self.core.clone(), masters));
         self.start_job(fetcher::Fetcher::new(self.core.clone(), replicas, writer.clone()));
         self.start_job(monitor::Monitor::new(self.core.clone()));
         if let Some(target) = &self.config.offsite.target {

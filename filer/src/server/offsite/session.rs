@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use hay_cluster_client::MasterClient;
 use hay_common::date::rfc3339;
 use hay_common::model::Durability;
 use hay_jobs::{Next, Progress};
@@ -20,7 +21,7 @@ use super::original::{self, Activity, Silence, writer_interval};
 use super::repair::Repair;
 use super::scan::Scan;
 use super::upload::Uploader;
-use super::{incarnation, propose, query};
+use super::{incarnation, propose, query, replica_count};
 use crate::limits::{OFFSITE_RESCAN_INTERVALS, OFFSITE_SCAN_INTERVAL};
 use crate::server::config::OffsiteTarget;
 use crate::server::core::Core;
@@ -63,6 +64,7 @@ pub(super) struct Settings {
 
 pub(super) struct Session {
     pub core: Arc<Core>,
+    masters: MasterClient,
     replicas: Arc<dyn ReadReplicas>,
     pub target: OffsiteTarget,
     pub settings: Settings,
@@ -112,6 +114,7 @@ pub(super) struct State {
 impl Session {
     pub fn new(
         core: Arc<Core>,
+        masters: MasterClient,
         replicas: Arc<dyn ReadReplicas>,
         target: OffsiteTarget,
         settings: Settings,
@@ -120,6 +123,7 @@ impl Session {
             audit: Audit::new(core.random.as_ref()),
             served_request: 0,
             core,
+            masters,
             replicas,
             target,
             settings,
@@ -355,6 +359,7 @@ impl Session {
             return Ok(());
         }
         progress.set_detail(format!("shipping point {}", self.state.next_point));
+        replica_count::record(&self.core, &self.masters).await?;
         let published = self.publish(is_requested).await;
         if published.is_err() && self.state.row.held_below > 0 {
             // Garbage collection continues during an outage. If this fails, the next claim repeats it.

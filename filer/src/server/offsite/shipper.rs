@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use hay_cluster_client::MasterClient;
 use hay_jobs::{Job, Next, Progress};
 use hay_namespace::offsite::shipper_row;
 use hay_namespace::schema::offsite::ShipperRow;
@@ -20,6 +21,7 @@ use crate::store::Effort;
 
 pub(super) struct Shipper {
     core: Arc<Core>,
+    masters: MasterClient,
     replicas: Arc<dyn ReadReplicas>,
     settings: Settings,
     leadership: Leadership,
@@ -27,11 +29,16 @@ pub(super) struct Shipper {
 }
 
 impl Shipper {
-    pub fn new(core: Arc<Core>, replicas: Arc<dyn ReadReplicas>, config: &FilerConfig) -> Self {
+    pub fn new(
+        core: Arc<Core>,
+        masters: MasterClient,
+        replicas: Arc<dyn ReadReplicas>,
+        config: &FilerConfig,
+    ) -> Self {
         // An interrupted export may have left it.
         drop(std::fs::remove_file(config.dir.join(EXPORT_FILE)));
         let settings = Settings { dir: config.dir.clone(), durability: config.durability };
-        Self { leadership: Leadership::watch(&core), core, replicas, settings, session: None }
+        Self { leadership: Leadership::watch(&core), core, masters, replicas, settings, session: None }
     }
 
     async fn step(&mut self, progress: &Progress) -> Result<Next, OffsiteError> {
@@ -47,7 +54,15 @@ impl Shipper {
             }
             return Ok(Next::Idle(Duration::MAX));
         };
-        let new = || Session::new(core.clone(), self.replicas.clone(), target.clone(), self.settings.clone());
+        let new = || {
+            Session::new(
+                core.clone(),
+                self.masters.clone(),
+                self.replicas.clone(),
+                target.clone(),
+                self.settings.clone(),
+            )
+        };
         core.offsite.report.send_modify(|report| report.is_shipping = true);
         Box::pin(self.session.get_or_insert_with(new).step(progress)).await
     }

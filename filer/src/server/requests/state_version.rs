@@ -22,7 +22,7 @@ use crate::store::Effort;
 
 /// The version that every release with this [protocol number](hay_rpc::protocol) supports. Other filers cannot
 /// take part, so it is activated without asking. Uploads would otherwise rely on unverified copies while a filer is down.
-pub(crate) const PROTOCOL_STATE_VERSION: u8 = 31;
+pub(crate) const PROTOCOL_STATE_VERSION: u8 = 32;
 
 /// Returns a query for the active version, for a filer that supports versions up to `supported`.
 pub(crate) fn query_version(supported: u8) -> impl Fn(&dyn Rows) -> OpResult<u8> + Send + 'static {

@@ -88,6 +88,20 @@ pub fn differing_volumes(view: &View<'_>, replicas: u8) -> Vec<VolumeId> {
     differing.map(|(id, _)| *id).collect()
 }
 
+/// Plans to return a restored store to the lost store's count. Returns the volumes to raise, without those whose tier
+/// cannot hold that many. None is lowered, because that would delete replicas that have survived.
+///
+/// # Errors
+/// Fails if the servers cannot hold new volumes with that count.
+pub fn plan_restored_count(view: &View<'_>, replicas: u8) -> Result<Vec<VolumeId>, Shortfall> {
+    if replicas > view.state.configuration.replicas {
+        Capacity::of(view, &[]).check_new_volumes(replicas)?;
+    }
+    let changeable = view.state.volumes.iter().filter(|(_, volume)| !has_fixed_count(view, volume));
+    let lower = changeable.filter(|(id, volume)| view.state.full_replicas(**id, volume) < replicas);
+    Ok(lower.map(|(id, _)| *id).filter(|id| plan_count(view, Some(&[*id]), replicas).is_ok()).collect())
+}
+
 /// One step of the search for surplus replicas.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct SurplusPlan {

@@ -3,7 +3,7 @@
 use super::*;
 use crate::limits::{SURPLUS_SCRUB_AGE_MAX, SURPLUS_SCRUBS_PER_SERVER};
 use crate::plan::redistribution::replica_count::surplus_member;
-use crate::plan::{Irreparable, MoveRejection, resolve_goal};
+use crate::plan::{Irreparable, MoveRejection, plan_restored_count, resolve_goal};
 
 impl World {
     fn set_all_counts(&mut self, replicas: u8) -> CountChange {
@@ -52,6 +52,15 @@ fn raised_count_seals_the_volumes_and_repair_adds_replicas() {
     }
     world.settle();
     assert_eq!(plan_count(&world.view(), None, 2).unwrap(), CountChange::default());
+}
+
+#[test]
+fn restored_count_only_raises_volumes() {
+    let mut world = World::with_data(3, 1);
+    let mut ids = Vec::from_iter(world.state.volumes.keys().copied());
+    world.commit_command(Command::SetReplicas { replicas: 3, volumes: vec![ids.remove(0)] });
+    assert_eq!(plan_restored_count(&world.view(), 2).unwrap(), ids);
+    assert!(plan_restored_count(&world.view(), 4).is_err());
 }
 
 #[test]

@@ -19,8 +19,15 @@ fn offsite_fixture_is_restored_and_continued() {
         fs::write(site.path("times.txt"), HISTORY.times.join("\n")).unwrap();
         tar(&site, &["-czf", archive, "--owner=0", "--group=0", "bucket", "cluster.key", "times.txt"]);
     });
+    let released = || ["offsite-1", "offsite-2"].map(|name| format!("{FIXTURES}/{name}.tar.gz")).to_vec();
+    for archive in written.map_or_else(|_| released(), |archive| vec![archive]) {
+        restore_and_continue(&archive);
+    }
+}
+
+fn restore_and_continue(archive: &str) {
     let (site, mut files) = (Site::on_directory(), files_after(4));
-    tar(&site, &["-xmzf", &written.unwrap_or_else(|_| format!("{FIXTURES}/offsite-1.tar.gz"))]);
+    tar(&site, &["-xmzf", archive]);
     // This release must get the same rows from the commands as the one that wrote the base.
     assert_eq!(site.run("verify --data --json").ok().json()["bases_compared"], true);
     let times = fs::read_to_string(site.path("times.txt")).unwrap();

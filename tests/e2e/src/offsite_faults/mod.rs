@@ -8,6 +8,7 @@ mod kill;
 mod proxy;
 mod random;
 mod repairs;
+mod replica_count;
 mod shipping;
 mod site;
 mod writers;

@@ -21,7 +21,10 @@ use crate::contents::shipping::dequeue;
 use crate::rows::{OpResult, Order, Rows, RowsError, Walk, collect_keys, just_after, read};
 use crate::schema::copies::Shipment;
 use crate::schema::keys::{self, Family, Key};
-use crate::schema::offsite::{FetchRow, QueuedFetchRow, SourceRow, fetch_queue, saved_key, shipper, source};
+use crate::schema::offsite::{
+    FetchRow, QueuedFetchRow, ReplicaCountRow, SourceRow, fetch_queue, replica_count, saved_key, shipper,
+    source,
+};
 use crate::schema::values::{CopyRow, LogTimeRow, Row};
 use crate::tree::hints;
 
@@ -33,6 +36,8 @@ pub const SINCE: u8 = 12;
 pub const HEALING_SINCE: u8 = 16;
 /// First state-machine version that records whether the cluster key is saved.
 pub const SAVED_KEY_SINCE: u8 = 28;
+/// First state-machine version whose recovery points hold the replica count.
+pub const REPLICA_COUNT_SINCE: u8 = 32;
 
 /// Only a cluster administrator may direct the jobs of the off-site copy.
 pub fn authorize(rows: &dyn Rows, token: &TokenHash) -> OpResult<()> {
@@ -51,6 +56,9 @@ pub(crate) fn apply(context: &mut Context<'_, '_>, op: &OffsiteOp) -> Result<Out
         OffsiteOp::Fetched(copies) => record_fetched(context, copies)?,
         OffsiteOp::Healed(copies) => healing::record_healed(context, copies)?,
         OffsiteOp::RecordKey(row) => context.batch.put(saved_key(), row),
+        OffsiteOp::RecordReplicas(count) => {
+            context.batch.put(replica_count(), &ReplicaCountRow { count: *count, is_pending: false });
+        }
         OffsiteOp::Advance(_) | OffsiteOp::Shipped { .. } => {
             return Ok(Outcome::Fenced);
         }

@@ -13,7 +13,8 @@ use crate::schema::encryption::encrypted_needle;
 use crate::schema::keys::{self, Family, Key};
 use crate::schema::losses::{VolumeLoss, volume_loss};
 use crate::schema::offsite::{
-    FetchRow, QueuedFetchRow, SavedKeyRow, ShipperRow, SourceRow, fetch_queue, saved_key, shipper, source,
+    FetchRow, QueuedFetchRow, ReplicaCountRow, SavedKeyRow, ShipperRow, SourceRow, fetch_queue,
+    replica_count, saved_key, shipper, source,
 };
 use crate::schema::values::{CopyRow, Counters, GcCountersRow, LogTimeRow, RestoredRow, Row, STATE_VERSION};
 
@@ -99,6 +100,9 @@ pub fn detach(
         (source(), SourceRow { bucket, point, copies: contents.copies, bytes: contents.bytes }.encode()),
     ] {
         write(key, Some(value))?;
+    }
+    if let Some(row) = read(rows, &replica_count())? {
+        write(replica_count(), Some(ReplicaCountRow { is_pending: true, ..row }.encode()))?;
     }
     Ok(Contents { unconfirmed_key: unsaved_key.map(|row| row.fingerprint), ..contents })
 }

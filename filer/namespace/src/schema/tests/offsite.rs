@@ -43,6 +43,9 @@ fn offsite_encodings_are_stable() {
     let saved = SavedKeyRow { fingerprint: "f".into(), is_saved: true };
     check(saved.clone(), "01016601");
     assert_eq!(hex(&saved_key()), "ac");
+    let count = ReplicaCount { replicas: 3, is_overridden: false };
+    check(ReplicaCountRow { count, is_pending: true }, "01030001");
+    assert_eq!(hex(&replica_count()), "ad");
     let copies = vec![Shipped { hash, copy: copy.id, placement: Some(placement) }];
     for (op, expected) in [
         (OffsiteOp::Advance(Box::new(state)), "0009010175010203010405060708".to_owned()),
@@ -56,6 +59,7 @@ fn offsite_encodings_are_stable() {
             format!("0301{h}{needle}{needle}"),
         ),
         (OffsiteOp::RecordKey(saved), "04016601".to_owned()),
+        (OffsiteOp::RecordReplicas(count), "050300".to_owned()),
     ] {
         check(Proposal { wall_ms: 5, op: Op::Offsite(op) }, &format!("010523{expected}"));
     }
