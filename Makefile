@@ -108,7 +108,7 @@ test-upgrade: setup-tests setup-interop $(if $(HAY_BINARY),,build-static) ## Upg
 	HAY_BINARY='$(or $(HAY_BINARY),$(TARGET_DIR)/quick/static/hay)' \
 		.cache/python/bin/python -B -m pytest --quiet --capture=no --tb=short tests/system/upgrade.py tests/system/upgrade_access.py tests/system/upgrade_links.py -k '$(T)'
 
-release-check: $(if $(filter 0,$(MINUTES)),,setup-tests setup-interop) ## Build the packages and continue their checks [MINUTES=60 T='UNIT…']
+release-check: $(if $(filter 0,$(MINUTES)),,setup-tests setup-interop) ## Build the packages and continue their checks [MINUTES=60 T='UNIT…' PGO=0]
 	@$(INTEROP) exec python3 -B -m scripts.release_check $(if $(MINUTES),--minutes '$(MINUTES)') --only '$(T)' \
 		$(if $(HAY_BINARY),--binary '$(HAY_BINARY)')
 

@@ -15,12 +15,12 @@ if [ -n "${RUSTFLAGS+set}${CARGO_ENCODED_RUSTFLAGS+set}" ]; then
 fi
 # The format of a profile depends on the LLVM version of rustc. rustup's component llvm-tools always matches.
 profdata=$(rustc --print sysroot)/lib/rustlib/$host/bin/llvm-profdata
-llvm=""
-if [ ! -x "$profdata" ]; then
-    llvm=$(rustc -vV | sed -n 's/^LLVM version: \([0-9]*\).*/\1/p')
-    profdata=llvm-profdata-$llvm
+[ -x "$profdata" ] || profdata=llvm-profdata-$(rustc -vV | sed -n 's/^LLVM version: \([0-9]*\).*/\1/p')
+if ! command -v "$profdata" >/dev/null; then
+    echo "$profdata is missing: run 'rustup component add llvm-tools', or pass PGO=0" >&2
+    exit 1
 fi
-sh scripts/setup.sh bench "$llvm"
+sh scripts/setup.sh bench
 sh scripts/setup.sh
 
 # build FLAG [LINK_FLAG...]. With --target, FLAG does not apply to build scripts and macros. Both builds must use the

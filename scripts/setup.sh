@@ -9,7 +9,7 @@
 #   setup.sh soak        `packages`, and Java and Maven for the S3 clients that only `make release-check` runs
 #   setup.sh faults      `packages`, and the network tools of `make test-faults`
 #   setup.sh arm64       `packages`, the cross-compiler and the emulator
-#   setup.sh bench [N]   only the programs that `make bench` runs, and LLVM N's tools
+#   setup.sh bench       only the programs that `make bench` runs
 set -eu
 cd "$(dirname "$0")/.."
 [ "$(uname -s)" = Linux ] || { echo "Haystore builds only on Linux: use a virtual machine or a container" >&2; exit 1; }
@@ -103,7 +103,6 @@ if [ "$mode" = bench ]; then
     need python3 python3 command -v python3
     need iproute2 iproute command -v ip
     need fuse3 fuse3 command -v fusermount3
-    [ -z "${2:-}" ] || need "llvm-$2" "llvm$2" command -v "llvm-profdata-$2"
 else
     check_rust
     [ -z "${LIBCLANG_PATH:-}" ] || has_libclang || fail "LIBCLANG_PATH=$LIBCLANG_PATH has no libclang: correct or unset it"

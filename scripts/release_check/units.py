@@ -143,7 +143,8 @@ def required(
         yield from (simulation.unit(seed, 1) for seed in failed_seeds.get(simulation.name, []))
     package = 'CARGO_TARGET_DIR="$HAY_RECORD" sh scripts/package.sh'
     package += ' && cd "$HAY_RECORD" && sha256sum release/hay package/* >SHA256SUMS'
-    build = 'make build PGO=1 && install -D "${CARGO_TARGET_DIR:-target}/release/hay" "$HAY_BINARY"'
+    build = 'CARGO_PROFILE_RELEASE_DEBUG=line-tables-only make build PGO="${PGO:-1}"'
+    build += ' && install -D "${CARGO_TARGET_DIR:-target}/release/hay" "$HAY_BINARY"'
     yield Unit(BUILD, f"{build} && {package}", 40) if builds else Unit(BUILD, package, 1)
     yield Unit("install", 'sh scripts/check-packages.sh "$HAY_RECORD/package"', 0.2, (BUILD,))
     yield Unit("client", "make check-client", 6)
