@@ -220,17 +220,21 @@ def test_abandon_refuses_volumes_that_gateways_reach(new_cluster):
             return next((machine for machine in cluster.others(leader) if machine.address in hosts), None)
 
         holder = eventually(find_holder)
+        leads_filers = cluster.leader("filer") is holder
         drop_calls(cluster, holder, leader, "master")
         eventually(lambda: holder.address in cluster.status(leader).dead_volume_servers)
 
         def abandon():
-            """The filer learns of the dead server after the masters, and lists no volume until then."""
+            """The masters count the volumes as unreadable some time after they take their server for dead."""
             done = cluster.hay(leader, "volume abandon --all --yes")
-            return done if "no volume has unreadable data" not in done.stdout else None
+            assert done.returncode != 0 or "no volume has unreadable data" in done.stdout
+            return done.stderr if done.returncode != 0 else ""
 
-        done = eventually(abandon)
-        assert done.returncode != 0, done.stdout
-        assert holder.address in done.stderr
+        if leads_filers:
+            # That filer is cut off from the masters too, so it records no loss.
+            assert "the filers have recorded no lost volume" in eventually(abandon)
+            assert cluster.hay(leader, "cluster move-leader filer").returncode == 0
+        eventually(lambda: holder.address in abandon())
         recover(cluster, load)
 
     load.verify()

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use futures::future::join_all;
 use hay_api as api;
 use hay_command::{CommandError, Context, Exit};
+use hay_common::error::ErrorCode;
 use hay_common::ids::VolumeId;
 use hay_common::offsite::LossSite;
 use serde::Serialize;
@@ -34,6 +35,16 @@ pub async fn volume_abandon(
     let mut text = plans.iter().map(Plan::text).collect::<Vec<_>>().join("\n");
     let mut is_finished = true;
     if ids.is_empty() {
+        // The filers' record of losses is outdated while their leader cannot reach the masters.
+        if context.client.cluster_status().await?.degraded {
+            let cause = "no volume was abandoned: some data is unreadable, but the filers have recorded no lost volume; \
+                         see the causes in `hay cluster status`, and check that the leading filer reaches the masters";
+            return Err(CommandError {
+                exit: Exit::Failed,
+                code: ErrorCode::PreconditionFailed.as_str().into(),
+                message: cause.into(),
+            });
+        }
         text = "no volume has unreadable data".to_owned();
     } else if !dry_run {
         let question = format!(
