@@ -40,10 +40,17 @@ pub fn check(input: &[u8]) -> bool {
     if let Ok(params) = Params::parse(head.uri.query().unwrap_or_default())
         && !URL_SIGNATURE.iter().any(|name| params.has(name))
         && head.uri.authority().is_none()
+        && !has_header_parameter(&head)
     {
         check_signed(head.clone());
     }
     matches!(Claim::from_request(&mut head.clone(), Some("b"), NOW_MS), Ok(Some(_)))
+}
+
+/// A write's `x-amz-*` parameters become headers, so it is refused if one is invalid or contradicts a header.
+fn has_header_parameter(head: &Parts) -> bool {
+    let mut pairs = form_urlencoded::parse(head.uri.query().unwrap_or_default().as_bytes());
+    !head.method.is_safe() && pairs.any(|(name, _)| name.to_ascii_lowercase().starts_with("x-amz-"))
 }
 
 /// A signed request is accepted until a header or the URI changes.
