@@ -88,18 +88,23 @@ pub fn differing_volumes(view: &View<'_>, replicas: u8) -> Vec<VolumeId> {
     differing.map(|(id, _)| *id).collect()
 }
 
-/// Plans to return a restored store to the lost store's count. Returns the volumes to raise, without those whose tier
-/// cannot hold that many. None is lowered, because that would delete replicas that have survived.
+/// Plans to return a restored store to the lost store's count, and returns the volumes to raise. Those on a sole warm
+/// disk stay as they are. None is lowered, because that would delete replicas that have survived.
 ///
 /// # Errors
-/// Fails if the servers cannot hold new volumes with that count.
+/// Fails if the servers cannot hold these volumes, or new ones, with that count.
 pub fn plan_restored_count(view: &View<'_>, replicas: u8) -> Result<Vec<VolumeId>, Shortfall> {
     if replicas > view.state.configuration.replicas {
         Capacity::of(view, &[]).check_new_volumes(replicas)?;
     }
-    let changeable = view.state.volumes.iter().filter(|(_, volume)| !has_fixed_count(view, volume));
-    let lower = changeable.filter(|(id, volume)| view.state.full_replicas(**id, volume) < replicas);
-    Ok(lower.map(|(id, _)| *id).filter(|id| plan_count(view, Some(&[*id]), replicas).is_ok()).collect())
+    let must_rise = |(id, volume): &(&VolumeId, &Volume)| {
+        let is_on_sole_disk = view.policy.has_sole_warm_directory && volume.class.tier == TierLabel::Warm;
+        !is_on_sole_disk
+            && !has_fixed_count(view, volume)
+            && view.state.full_replicas(**id, volume) < replicas
+    };
+    let ids: Vec<VolumeId> = view.state.volumes.iter().filter(must_rise).map(|(id, _)| *id).collect();
+    Ok(plan_count(view, Some(&ids), replicas)?.to_set)
 }
 
 /// One step of the search for surplus replicas.
