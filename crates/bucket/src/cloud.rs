@@ -16,7 +16,7 @@ use crate::config::{Addressing, CloudLocation, CredentialSource, Provider, check
 use crate::credentials::{Issuer, KeyFile, Rotating};
 use crate::error::{BucketError, root_cause};
 use crate::limits::{RETRIES_MAX, RETRY_PAUSE_MAX, RETRY_PAUSE_MIN};
-use crate::profile::{ProfileKeys, parse_profile};
+use crate::profile::{ProfileKeys, fits_header, parse_profile};
 use crate::transport::Transport;
 
 /// Looks up an environment variable.
@@ -188,11 +188,15 @@ pub(crate) fn s3_builder(
 }
 
 fn with_keys(builder: AmazonS3Builder, variables: Variables<'_>) -> Result<AmazonS3Builder, BucketError> {
-    // object_store panics on a value that does not fit into a header.
     for name in [ACCESS_KEY, SECRET_KEY, SESSION_TOKEN] {
         if variables(name).is_some_and(|value| value.contains(char::is_control)) {
             return Err(BucketError::new(format!(
                 "{name} contains a line break or another control character; remove it"
+            )));
+        }
+        if name != SECRET_KEY && variables(name).is_some_and(|value| !fits_header(&value)) {
+            return Err(BucketError::new(format!(
+                "{name} contains a character that is not ASCII, and may be invisible; remove it"
             )));
         }
     }

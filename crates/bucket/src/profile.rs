@@ -28,10 +28,11 @@ pub(crate) fn parse_profile(text: &str, profile: &str) -> Option<ProfileKeys> {
         secret_key: value("aws_secret_access_key")?,
         token: value("aws_session_token"),
     };
-    // object_store panics on a value that does not fit into a header.
-    let has_control = [&keys.key_id, &keys.secret_key]
-        .into_iter()
-        .chain(&keys.token)
-        .any(|value| value.contains(char::is_control));
-    (!has_control).then_some(keys)
+    let are_valid = fits_header(&keys.key_id) && keys.token.as_deref().is_none_or(fits_header);
+    (are_valid && !keys.secret_key.contains(char::is_control)).then_some(keys)
+}
+
+/// The key id and the token go into headers, and object_store panics on one that does not fit.
+pub(crate) fn fits_header(value: &str) -> bool {
+    value.is_ascii() && !value.contains(char::is_control)
 }

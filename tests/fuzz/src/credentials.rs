@@ -22,7 +22,7 @@ pub fn check(input: &[u8]) -> bool {
 
 fn check_profile(text: &str) -> bool {
     let Some(keys) = parse_profile(text, "default") else { return false };
-    for value in [&keys.key_id, &keys.secret_key].into_iter().chain(&keys.token) {
+    for value in keys.token.iter().chain([&keys.key_id]) {
         HeaderValue::from_str(value).unwrap();
     }
     let longer = format!("{text}\n[other]\naws_access_key_id=other\naws_session_token=other");

@@ -94,10 +94,10 @@ fn storage_class_must_serve_reads_at_once() {
 fn credentials_file_yields_the_keys_of_one_profile() {
     let text = "[default]\naws_access_key_id=a\n# aws_secret_access_key=old\n\n[ hay ]\nAWS_ACCESS_KEY_ID = b ; new\n\
                 aws_secret_access_key = s/+=\naws_session_token = t==\n[bad]\naws_access_key_id=\x01\n\
-                aws_secret_access_key=s";
+                aws_secret_access_key=s\n[pasted]\naws_access_key_id=a\u{200b}\naws_secret_access_key=s";
     let keys = parse_profile(text, "hay").unwrap();
     assert_eq!((&*keys.key_id, &*keys.secret_key, keys.token.as_deref()), ("b", "s/+=", Some("t==")));
-    for profile in ["default", "bad", "absent"] {
+    for profile in ["default", "bad", "pasted", "absent"] {
         assert!(parse_profile(text, profile).is_none(), "{profile}");
     }
 }
@@ -124,6 +124,7 @@ fn missing_or_unusable_variables_are_named() {
         &[],
     );
     assert_message(&failure(&[(id, &format!("{ACCESS_KEY}\n")), KEYS[1]]), &[id, "line break"], &[]);
+    assert_message(&failure(&[(id, "key\u{200b}"), KEYS[1]]), &[id, "not ASCII"], &[]);
     assert_message(&failure(&[KEYS[0], KEYS[1], ("AWS_REGION", "eu west")]), &["AWS_REGION"], &[]);
 }
 
