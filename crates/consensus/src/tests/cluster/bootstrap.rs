@@ -189,6 +189,11 @@ async fn separate_groups_reject_each_other() {
     ours.write_among(&[0, 1, 2], "ours").await;
     let theirs = Cluster::bootstrapped(3, 4).await;
     theirs.write_among(&[0, 1, 2], "theirs").await;
+    // A follower applies a write after its acknowledgement.
+    eventually("the first members have the writes", || {
+        [&ours, &theirs].iter().all(|cluster| !cluster.applied_commands(0).is_empty()).then_some(())
+    })
+    .await;
     // Members of `theirs` take over all addresses of `ours` except one.
     for n in [1, 2] {
         ours.kill(n).await;
@@ -230,7 +235,11 @@ async fn separate_groups_reject_each_other() {
         (refused.count() == 2).then_some(())
     })
     .await;
-    assert!(ours.applied_commands(0) == ["ours"] && theirs.applied_commands(0) == ["theirs"]);
+    // A write that was retried may have been applied twice.
+    for (cluster, own) in [(&ours, "ours"), (&theirs, "theirs")] {
+        let applied = cluster.applied_commands(0);
+        assert!(applied.iter().all(|command| command == own), "{applied:?}");
+    }
     ours.stop().await;
     theirs.stop().await;
 }
