@@ -197,7 +197,7 @@ set -- ruff==0.17.9 mypy==2.5.0 pytest==9.2.0 pytest-timeout==2.4.0 tuspy==1.5.0
     boto3==1.45.15 botocore==1.45.15 pyarrow==27.0.0 deltalake==1.8.0 \
     pyiceberg==0.12.0 sqlalchemy==2.1.11 obstore==0.12.1 \
     urllib3==2.8.1 fsspec==2027.1.0 pandas==3.1.2 flit_core==4.2.0 filelock==4.7.0 \
-    django==6.1.4 django-oauth-toolkit==3.4.2 oauthlib==4.0.1
+    django==6.1.4 django-oauth-toolkit==3.4.2 oauthlib==4.0.1 h2==4.4.1
 python=$cache/python-$(echo "$(python3 --version) $*" | sha256sum | cut -c1-12)
 exec 9>"$python.lock"
 flock 9

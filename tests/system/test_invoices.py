@@ -13,6 +13,7 @@ from dataclasses import dataclass
 import pytest
 import requests
 
+from grpc_calls import grpc_whoami
 from harness import Tenant, native
 from observed import assert_fields, eventually
 from servers import hay_binary
@@ -135,19 +136,12 @@ def test_clean_stop_loses_nothing_and_refused_requests_are_free(server):
     assert_fields(own, requests=3, tier_bytes=None)
 
 
-def grpc_whoami(server, token):
-    command = ["curl", "-sS", "--http2-prior-knowledge", "--noproxy", "*", "-o", "/dev/null"]
-    command += ["-H", "content-type: application/grpc", "-H", f"authorization: Bearer {token}"]
-    command += ["--data-binary", "@-", f"{server.native_url}/haystore.api.v1.Accounts/Whoami"]
-    subprocess.run(command, input=bytes(5), check=True, timeout=60)
-
-
 def test_every_api_counts_once_and_strangers_cost_nothing(server):
     caller, sharer, owner = Tenant(server), tenant_with_file(server), Tenant(server)
     bucket = owner.new_bucket()
     # Unsigned requests have a tenant only if a part of the bucket is public.
     put_policy(owner.s3, bucket, statement("Allow", "*", "s3:GetObject", f"{bucket}/open/*"))
-    grpc_whoami(server, caller.token)
+    assert grpc_whoami(server, caller.token) == "ok"
 
     link, writer = create(sharer, "bucket/file"), Visitor(sharer, "/bucket/", "write")
     presigned = sharer.s3.generate_presigned_url("get_object", {"Bucket": "bucket", "Key": "file"})
@@ -156,7 +150,7 @@ def test_every_api_counts_once_and_strangers_cost_nothing(server):
     writer.file("GET", "bucket/missing", 404)
     writer.tus_append(writer.tus_begin("/bucket/tus", len(DATA)), 0, DATA)
     revoke(sharer, link)
-    grpc_whoami(server, writer.token)
+    assert grpc_whoami(server, writer.token) == "forbidden"
     assert [use(server, link, method).status_code for method in ("GET", "DELETE")] == [401, 405]
 
     invalid_item = b"<Delete><Object><Key>k</Key><VersionId>x</VersionId></Object></Delete>"

@@ -5,7 +5,6 @@ import hashlib
 import json
 import os
 import re
-import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime
@@ -15,6 +14,7 @@ import pytest
 import requests
 
 from duplicates import hay
+from grpc_calls import grpc_whoami
 from harness import MIB, Tenant, unique
 from test_access import grant, link
 from test_rechunking import appended_bytes
@@ -429,12 +429,7 @@ def test_token_does_nothing_outside_its_scope_on_any_route(server, tenant, acces
 def test_other_protocols_refuse_the_token(server, tenant, bucket):
     tenant.file("PUT", f"{bucket}/a", data=b"secret")
     visitor = Visitor(tenant, f"/{bucket}/", "write")
-    command = ["curl", "-s", "--http2-prior-knowledge", "--noproxy", "*", "-D", "-", "-o", "/dev/null"]
-    command += [] if server.verify is True else ["--cacert", server.verify]
-    command += ["-H", "content-type: application/grpc", "-H", f"authorization: Bearer {visitor.token}"]
-    command += ["--data-binary", "@-", f"{server.native_url}/haystore.api.v1.Accounts/Whoami"]
-    answer = subprocess.run(command, input=bytes(5), capture_output=True, check=True, timeout=60)
-    assert b"hay-code: forbidden" in answer.stdout
+    assert grpc_whoami(server, visitor.token) == "forbidden"
     path, signature = visitor.token.removeprefix("hayn_").split(".")
     assert base64.urlsafe_b64decode(path + "==").decode() == f"{bucket}/"
     visitor.native("PUT", f"presigned/{bucket}/?signature={signature}&entry=b", 401, data=b"x")

@@ -1,11 +1,11 @@
 """The provisioner role, and gateways that refuse privileged credentials."""
 
 import json
-import subprocess
 
 import pytest
 import requests
 
+from grpc_calls import grpc_whoami
 from harness import SESSION, Key, Tenant, error_code, fails, native, unique
 from observed import eventually
 from test_undo import hay
@@ -152,14 +152,6 @@ def test_its_export_has_only_its_tenants_and_keeps_deleted_ones(server, shop):
     assert not any(listed["total"].get("tier_bytes") for listed in found.values())
 
 
-def grpc_whoami(server, token):
-    """Returns the response's headers and trailers."""
-    command = ["curl", "-s", "--http2-prior-knowledge", "--noproxy", "*", "-D", "-", "-o", "/dev/null"]
-    command += ["-H", "content-type: application/grpc", "-H", f"authorization: Bearer {token}"]
-    command += ["--data-binary", "@-", f"{server.native_url}/haystore.api.v1.Accounts/Whoami"]
-    return subprocess.run(command, input=bytes(5), capture_output=True, check=False).stdout.decode()
-
-
 def derived_requests(server, token):
     """Returns the URL and headers of a read of `box/f` with a key, and with each credential that it can make."""
 
@@ -207,9 +199,9 @@ def test_a_gateway_refuses_privileged_credentials_on_every_port(new_server):
             assert (response.status_code, REFUSAL in response.text) == (403, True), url
         native(server, "hay_unknown", "GET", "whoami", expect=401)
 
-        assert "grpc-status: 0" in grpc_whoami(server, customer.token)
+        assert grpc_whoami(server, customer.token) == "ok"
         for token in shop.token, server.admin_token:
-            assert "hay-code: forbidden" in grpc_whoami(server, token)
+            assert grpc_whoami(server, token) == "forbidden"
 
         assert assume_role(customer).get_object(Bucket="box", Key="f")["Body"].read() == b"x"
         for attempt in shop.s3.list_buckets, session.list_buckets, lambda: assume_role(shop):
