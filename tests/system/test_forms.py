@@ -90,6 +90,9 @@ def test_form_chooses_its_response(server, s3, bucket, post):
     response = post(sign(s3, bucket, {"success_action_redirect": f"{server.s3_url}/done?a=1"}))
     query = f"a=1&bucket={bucket}&key=up%2Fa%20b.txt&etag=%22{ETAG}%22"
     assert (response.status_code, response.headers["location"]) == (303, f"{server.s3_url}/done?{query}")
+    response = post(sign(s3, bucket, {"success_action_redirect": f"{server.s3_url}/büro?a=1"}))
+    # The requests library decodes headers as Latin-1.
+    assert response.headers["location"].encode("latin-1").decode() == f"{server.s3_url}/büro?{query}"
 
 
 @pytest.mark.parametrize("size", [1, MIB])

@@ -76,6 +76,16 @@ def test_a_mapping_is_stored_without_the_old_checksum(tenant, s3, bucket, mount)
     assert set(entry(tenant, f"{bucket}/f")["metadata"]) == {"kept", "mode", "mtime"}
 
 
+def test_a_save_keeps_attributes_that_are_not_ascii(tenant, mount):
+    media_type = 'text/plain; name="é"'
+    headers = {"Content-Type": media_type.encode(), "X-Haystore-Meta-Author": "José".encode()}
+    tenant.file("PUT", "d/f", data=b"old", headers=headers)
+    (mount / "d/f").write_bytes(b"new")
+    assert tenant.file("GET", "d/f").content == b"new"
+    stored = entry(tenant, "d/f")
+    assert (stored["content_type"], stored["metadata"]["author"]) == (media_type, "José")
+
+
 @pytest.mark.parametrize("size", [100, 9 * MIB])
 def test_removed_and_replaced_files_stay_readable(tenant, mount, size):
     files = {name: os.urandom(size) for name in "ab"}

@@ -49,12 +49,13 @@ pub struct Attributes {
 }
 
 impl Attributes {
+    /// The values are passed as bytes, because a header made from a string must be ASCII.
     pub(super) fn add_to(&self, mut request: RequestBuilder) -> RequestBuilder {
         if let Some(content_type) = &self.content_type {
-            request = request.header(CONTENT_TYPE, content_type);
+            request = request.header(CONTENT_TYPE, content_type.as_bytes());
         }
         for (name, value) in &self.metadata {
-            request = request.header(format!("{META_PREFIX}{name}"), value);
+            request = request.header(format!("{META_PREFIX}{name}"), value.as_bytes());
         }
         request
     }

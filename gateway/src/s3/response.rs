@@ -5,9 +5,10 @@ use std::fmt::Display;
 use hay_cluster_client::filer::s3::{S3Code, VersionId};
 use hay_common::error::{ErrorCode, Failure, Remedy};
 use hay_rpc::request_id;
+use hay_s3::headers::put_text;
 use hay_s3::xml::XmlWriter;
 use http::header::{CONNECTION, RETRY_AFTER};
-use http::{HeaderName, HeaderValue, StatusCode};
+use http::{HeaderValue, StatusCode};
 
 use crate::admission::Admission;
 use crate::message::reply::{Reply, text};
@@ -19,9 +20,7 @@ pub(super) fn xml(document: String) -> Reply {
 
 /// Sets a header, unless the value is not valid in one. `name` must be lower-case.
 pub(super) fn set_header(reply: &mut Reply, name: &'static str, value: impl Display) {
-    if let Ok(value) = HeaderValue::try_from(value.to_string()) {
-        reply.headers_mut().insert(HeaderName::from_static(name), value);
-    }
+    put_text(reply.headers_mut(), name, &value.to_string());
 }
 
 /// Sets `x-amz-version-id`, if there is a version.

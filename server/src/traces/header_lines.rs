@@ -19,7 +19,7 @@ pub(super) fn parse_headers(text: &str) -> anyhow::Result<HeaderMap> {
 
 fn parse_line(line: &str) -> Option<(HeaderName, HeaderValue)> {
     let (name, value) = line.split_once('=')?;
-    let mut value: HeaderValue = value.trim().parse().ok()?;
+    let mut value = HeaderValue::from_bytes(value.trim().as_bytes()).ok()?;
     value.set_sensitive(true);
     Some((name.trim().parse().ok()?, value))
 }

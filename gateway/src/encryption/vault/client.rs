@@ -97,7 +97,7 @@ impl VaultClient {
         // Vault Agent and Vault Proxy can be set to require this header.
         headers.insert("x-vault-request", HeaderValue::from_static("true"));
         if let Some(namespace) = &config.namespace {
-            let value = HeaderValue::from_str(namespace).map_err(|_| {
+            let value = HeaderValue::from_bytes(namespace.as_bytes()).map_err(|_| {
                 VaultError(format!(
                     "{flags}-namespace {namespace:?} is invalid: it contains control characters"
                 ))
