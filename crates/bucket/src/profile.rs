@@ -32,7 +32,7 @@ pub(crate) fn parse_profile(text: &str, profile: &str) -> Option<ProfileKeys> {
     (are_valid && !keys.secret_key.contains(char::is_control)).then_some(keys)
 }
 
-/// The key id and the token go into headers, and object_store panics on one that does not fit.
+/// The key id and the token go into headers, which object_store makes only of printable ASCII.
 pub(crate) fn fits_header(value: &str) -> bool {
     value.is_ascii() && !value.contains(char::is_control)
 }

@@ -12,6 +12,7 @@ mod tests;
 
 use std::sync::{Arc, LazyLock};
 
+use rustls::NamedGroup;
 use rustls::crypto::CryptoProvider;
 
 pub use client::{check_ca_file, client_config, client_config_with};
@@ -27,9 +28,21 @@ pub const HTTPS_REQUIRED_HEADER: &str = "x-haystore-https-required";
 /// The cryptography that all TLS connections use.
 #[expect(deprecated, reason = "a provider with post-quantum algorithms is a second cryptography library")]
 pub fn provider() -> Arc<CryptoProvider> {
-    static PROVIDER: LazyLock<Arc<CryptoProvider>> =
-        LazyLock::new(|| Arc::new(rustls::crypto::ring::default_provider()));
+    static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
+        let mut provider = rustls::crypto::ring::default_provider();
+        // A client sends a key share for the first group, and P-384 is by far the slowest.
+        provider.kx_groups.sort_by_key(|group| group.name() == NamedGroup::secp384r1);
+        Arc::new(provider)
+    });
     Arc::clone(&PROVIDER)
+}
+
+/// [`provider`] without the key exchange P-384. A rustls server chooses that group whenever both sides have it.
+/// Most clients list it without a key share, so their handshake would take another round trip.
+pub fn provider_without_p384() -> CryptoProvider {
+    let mut provider = CryptoProvider::clone(&provider());
+    provider.kx_groups.retain(|group| group.name() != NamedGroup::secp384r1);
+    provider
 }
 
 /// Makes [`provider`] the default of the process, which `reqwest` needs. Later calls do nothing.

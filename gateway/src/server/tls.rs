@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use hay_tls::HTTPS_REQUIRED_HEADER;
 use rustls::ServerConfig;
-use rustls::server::ResolvesServerCert;
+use rustls::server::{ClientHello, ResolvesServerCert};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio_rustls::TlsAcceptor;
+use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use super::stall::MonitoredStream;
@@ -26,7 +26,9 @@ type Socket = MonitoredStream<TcpStream>;
 /// Performs the server's side of handshakes.
 #[derive(Clone)]
 pub(crate) struct Acceptor {
-    tls: TlsAcceptor,
+    without_p384: Arc<ServerConfig>,
+    /// For a client that has no other key exchange in common with the server.
+    with_p384: Arc<ServerConfig>,
     timeout: Duration,
     failures: metrics::Counter,
 }
@@ -46,14 +48,18 @@ impl Acceptor {
         certificate: Arc<dyn ResolvesServerCert>,
         header_timeout: Duration,
     ) -> Result<Self, rustls::Error> {
-        let mut config = ServerConfig::builder_with_provider(hay_tls::provider())
-            .with_safe_default_protocol_versions()?
-            .with_no_client_auth()
-            .with_cert_resolver(certificate);
-        config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec(), b"http/1.0".to_vec()];
+        let config = |provider| -> Result<Arc<ServerConfig>, rustls::Error> {
+            let mut config = ServerConfig::builder_with_provider(provider)
+                .with_safe_default_protocol_versions()?
+                .with_no_client_auth()
+                .with_cert_resolver(Arc::clone(&certificate));
+            config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec(), b"http/1.0".to_vec()];
+            Ok(Arc::new(config))
+        };
         let failures = metrics::counter!("hay_tls_handshake_failures_total", "port" => "http");
         Ok(Self {
-            tls: Arc::new(config).into(),
+            without_p384: config(Arc::new(hay_tls::provider_without_p384()))?,
+            with_p384: config(hay_tls::provider())?,
             timeout: TLS_HANDSHAKE_TIMEOUT.min(header_timeout),
             failures,
         })
@@ -80,7 +86,16 @@ impl Acceptor {
             refuse_plain_http(socket.into_inner()).await?;
             return Err(io::Error::other("the client sent plain HTTP"));
         }
-        Ok(Some(Box::new(self.tls.accept(socket).await?)))
+        let start = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), socket).await?;
+        let config = self.config_for(&start.client_hello());
+        Ok(Some(Box::new(start.into_stream(config).await?)))
+    }
+
+    fn config_for(&self, hello: &ClientHello<'_>) -> Arc<ServerConfig> {
+        let offered = hello.named_groups().unwrap_or_default();
+        let faster = &self.without_p384.crypto_provider().kx_groups;
+        let has_faster = faster.iter().any(|group| offered.contains(&group.name()));
+        Arc::clone(if has_faster { &self.without_p384 } else { &self.with_p384 })
     }
 }
 

@@ -132,7 +132,7 @@ impl InternalTls {
         role: Role,
         clock: SharedClock,
     ) -> Result<Arc<Self>, TlsError> {
-        let mut provider = CryptoProvider::clone(&hay_tls::provider());
+        let mut provider = hay_tls::provider_without_p384();
         // AES-128 needs 10 rounds per block, and the default AES-256 needs 14.
         provider.cipher_suites.sort_by_key(|suite| suite.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
         let provider = Arc::new(provider);
