@@ -31,6 +31,13 @@ def test_exception_in_pandas(client, name):
     assert client.read(name) == b"old"
 
 
+def test_wrapper_that_fails_to_start(client):
+    client.write("/f", b"old")
+    with pytest.raises(LookupError):
+        fsspec.open("hay://f", "wt", encoding="utf-9", **client.options).open()
+    assert client.read("/f") == b"old"
+
+
 def test_exception_through_contextlib(fs):
     @contextmanager
     def output():
