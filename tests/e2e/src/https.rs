@@ -11,6 +11,8 @@ use std::time::Duration;
 
 use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 use reqwest::{Certificate, Client, ClientBuilder, Version};
+use rustls::crypto::CryptoProvider;
+use rustls::{HandshakeKind, NamedGroup};
 use tempfile::TempDir;
 
 use crate::harness::{
@@ -226,6 +228,27 @@ async fn https_negotiates_the_protocol_and_reloads_its_certificate() {
     let metrics = server.metrics(&http2).await;
     assert_eq!(expiry(&metrics) - first_expiry, 365.0 * 86_400.0);
     assert!(metrics.by_label("hay_tls_handshake_failures_total", "port")["http"] >= 1.0);
+}
+
+#[test]
+fn https_handshake_takes_one_round_trip_and_accepts_a_client_that_has_only_p384() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add(valid_until(dir.path(), "tls", 2200).0.der().clone()).unwrap();
+    let server = HttpsServer::start(dir);
+    for (only_p384, expected) in [(false, NamedGroup::X25519), (true, NamedGroup::secp384r1)] {
+        let mut provider = CryptoProvider::clone(&hay_tls::provider());
+        provider.kx_groups.retain(|group| !only_p384 || group.name() == NamedGroup::secp384r1);
+        let config = rustls::ClientConfig::builder_with_provider(Arc::new(provider))
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_root_certificates(roots.clone())
+            .with_no_client_auth();
+        let mut client = rustls::ClientConnection::new(Arc::new(config), server.address.ip().into()).unwrap();
+        client.complete_io(&mut TcpStream::connect(server.address).unwrap()).unwrap();
+        assert_eq!(client.handshake_kind(), Some(HandshakeKind::Full));
+        assert_eq!(client.negotiated_key_exchange_group().unwrap().name(), expected);
+    }
 }
 
 #[test]
