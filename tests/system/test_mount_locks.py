@@ -33,6 +33,22 @@ for _ in range(10):
         fcntl.flock(lock, fcntl.LOCK_EX)
         counter.write_text(str(int(counter.read_text()) + 1))
 """
+COUNT_OVERLAPS = """
+import fcntl, os, threading, time
+def open_repeatedly():
+    while True:
+        open("lock", "a").close()
+threading.Thread(target=open_repeatedly, daemon=True).start()
+for _ in range(40):
+    with open("lock", "w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        with open("lock") as other:
+            try:
+                fcntl.flock(other, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                print("overlap")
+            except BlockingIOError:
+                pass
+"""
 FILL_CACHE = """
 import filelock, pathlib
 for name in "abcdef":
@@ -109,6 +125,11 @@ def test_a_viewer_gets_only_shared_locks(tenant, new_mount):
 def test_a_counter_under_flock_is_exact(tenant, mounts, program):
     run_on_each(mounts * 2, program)
     assert (read(tenant, "d/f"), conflicts(tenant)) == (b"40", [])
+
+
+def test_closing_a_file_does_not_end_the_lock_of_the_next_open(mounts):
+    """The kernel reports a close late, and may give the next open file the same number as an owner of locks."""
+    assert run_on_each(mounts[:1] * 3, COUNT_OVERLAPS) == []
 
 
 def test_filelock_fills_each_item_of_a_cache_once(mounts):

@@ -96,6 +96,10 @@ impl Fuse {
             inode.pages.open(access);
             access
         })?;
+        if self.fs.with_inode(number, |inode| inode.pages.may_be_too_large())? {
+            // The kernel may have ignored the reply with the smaller size, and would show `fstat` the old one.
+            self.fs.expire_status(number);
+        }
         self.prepare_reply(context, number).await;
         let mut flags = FopenFlags::FOPEN_KEEP_CACHE;
         flags.set(FopenFlags::FOPEN_NOFLUSH, !access.writes);

@@ -90,13 +90,21 @@ impl FileSystem {
                 .collect()
         };
         for key in keys {
-            let _ = Box::pin(self.change_lock(&LockChange {
-                key,
-                descriptor: 0,
-                range: 0..u64::MAX,
-                is_exclusive: None,
-            }))
-            .await;
+            let _ = Box::pin(self.unlock_owner(key, &selects)).await;
+        }
+    }
+
+    async fn unlock_owner(&self, key: LockKey, selects: impl Fn(u64, &Lease) -> bool) -> Result<()> {
+        let (number, owner) = key;
+        let is_exclusive = self.leases.lock().get(&key).is_some_and(Lease::is_exclusive);
+        let committed = if is_exclusive { self.commit_for_unlock(number).await } else { Ok(()) };
+        let _locking = self.with_inode(number, |inode| inode.locking.clone())?.lock_owned().await;
+        // The kernel derives an owner from the address of its open file. It may have given a closed file's address to
+        // another, whose lock has taken over the lease meanwhile.
+        let held = self.leases.lock().get(&key).filter(|lease| selects(owner, lease)).cloned();
+        match held {
+            Some(lease) => self.end_lease(key, lease, committed).await,
+            None => Ok(()),
         }
     }
 
