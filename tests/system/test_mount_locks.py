@@ -132,6 +132,18 @@ def test_closing_a_file_does_not_end_the_lock_of_the_next_open(mounts):
     assert run_on_each(mounts[:1] * 3, COUNT_OVERLAPS) == []
 
 
+def test_closing_a_reader_releases_the_locks_that_were_taken_through_it(mounts):
+    with (
+        open(mounts[0] / "f") as first,
+        open(mounts[0] / "f") as second,
+        open(mounts[1] / "f", "r+") as other,
+    ):
+        fcntl.lockf(first, SHARED, 1, 0)
+        fcntl.lockf(second, SHARED, 1, 1)
+        first.close()
+        fcntl.lockf(other, fcntl.LOCK_EX, 1, 0)
+
+
 def test_filelock_fills_each_item_of_a_cache_once(mounts):
     assert sorted(run_on_each(mounts * 2, FILL_CACHE)) == list("abcdef")
     assert list(mounts[0].root.glob("cache/*.conflict-*")) == []

@@ -18,19 +18,29 @@ pub struct Lease {
     pub sequence: u64,
     /// Whether each locked range is exclusive.
     pub ranges: RangeMap<u64, bool>,
-    /// The open file through which the last lock was taken.
-    pub descriptor: u64,
+    /// The open file through which each range was locked. The kernel derives an owner from the address of an open
+    /// file, and may give that address to another before it reports the close. One lease then has the locks of both.
+    pub descriptors: RangeMap<u64, u64>,
     pub renewed_at: Duration,
     pub is_lost: bool,
 }
 
 impl Lease {
     /// `None` unlocks.
-    pub fn set(&mut self, range: Range<u64>, is_exclusive: Option<bool>) {
-        match is_exclusive {
-            Some(is_exclusive) => self.ranges.insert(range, is_exclusive),
-            None => self.ranges.remove(range),
+    pub fn set(&mut self, range: Range<u64>, is_exclusive: Option<bool>, descriptor: u64) {
+        if let Some(is_exclusive) = is_exclusive {
+            self.ranges.insert(range.clone(), is_exclusive);
+            self.descriptors.insert(range, descriptor);
+        } else {
+            self.ranges.remove(range.clone());
+            self.descriptors.remove(range);
         }
+    }
+
+    /// The ranges that were locked through the descriptors that `selects` accepts.
+    pub fn ranges_of(&self, selects: impl Fn(u64) -> bool) -> Vec<Range<u64>> {
+        let selected = self.descriptors.iter().filter(|(_, descriptor)| selects(**descriptor));
+        selected.map(|(range, _)| range.clone()).collect()
     }
 
     pub fn is_exclusive(&self) -> bool {

@@ -463,7 +463,7 @@ impl AsyncFilesystem for Fuse {
             // A failure stays with the draft.
             let _ = self.fs.commit_truncation(inode.0, descriptor_of(handle)).await;
         }
-        self.fs.unlock(inode.0, |_, lease| lease.descriptor == handle.0).await;
+        self.fs.unlock(inode.0, |_, descriptor| descriptor == handle.0).await;
         self.fs.release(inode.0, access_of(handle).writes).await
     }
 

@@ -44,8 +44,8 @@ impl FileSystem {
         };
         let locking = self.with_inode(number, |inode| inode.locking.clone())?.lock_owned().await;
         let old = self.lease_of(change.key, id);
-        let mut lease = Lease { descriptor: change.descriptor, ..old.clone() };
-        lease.set(change.range.clone(), change.is_exclusive);
+        let mut lease = old.clone();
+        lease.set(change.range.clone(), change.is_exclusive, change.descriptor);
         if lease.ranges.is_empty() {
             return self.end_lease(change.key, old, committed).await;
         }
@@ -72,12 +72,12 @@ impl FileSystem {
         let id = self.lockable_id(number).await?;
         let _locking = self.with_inode(number, |inode| inode.locking.clone())?.lock_owned().await;
         let mut lease = self.lease_of(change.key, id);
-        lease.set(change.range.clone(), change.is_exclusive);
+        lease.set(change.range.clone(), change.is_exclusive, change.descriptor);
         self.send_lease(number, &lease, true).await
     }
 
-    /// Releases all locks of the owners that `selects` accepts.
-    pub(crate) async fn unlock(&self, number: u64, selects: impl Fn(u64, &Lease) -> bool) {
+    /// Releases the locks whose owner and descriptor `selects` accepts.
+    pub(crate) async fn unlock(&self, number: u64, selects: impl Fn(u64, u64) -> bool) {
         if self.leases.lock().is_empty() {
             return;
         }
@@ -85,27 +85,34 @@ impl FileSystem {
             let leases = self.leases.lock();
             leases
                 .range((number, 0)..=(number, u64::MAX))
-                .filter(|((_, owner), lease)| selects(*owner, lease))
+                .filter(|((_, owner), lease)| {
+                    !lease.ranges_of(|descriptor| selects(*owner, descriptor)).is_empty()
+                })
                 .map(|(key, _)| *key)
                 .collect()
         };
         for key in keys {
-            let _ = Box::pin(self.unlock_owner(key, &selects)).await;
+            let _ = Box::pin(self.unlock_owner(key, |descriptor| selects(key.1, descriptor))).await;
         }
     }
 
-    async fn unlock_owner(&self, key: LockKey, selects: impl Fn(u64, &Lease) -> bool) -> Result<()> {
-        let (number, owner) = key;
+    async fn unlock_owner(&self, key: LockKey, selects: impl Fn(u64) -> bool) -> Result<()> {
+        let (number, _) = key;
         let is_exclusive = self.leases.lock().get(&key).is_some_and(Lease::is_exclusive);
         let committed = if is_exclusive { self.commit_for_unlock(number).await } else { Ok(()) };
         let _locking = self.with_inode(number, |inode| inode.locking.clone())?.lock_owned().await;
-        // The kernel derives an owner from the address of its open file. It may have given a closed file's address to
-        // another, whose lock has taken over the lease meanwhile.
-        let held = self.leases.lock().get(&key).filter(|lease| selects(owner, lease)).cloned();
-        match held {
-            Some(lease) => self.end_lease(key, lease, committed).await,
-            None => Ok(()),
+        // Another descriptor may have taken over some ranges meanwhile.
+        let Some(old) = self.leases.lock().get(&key).cloned() else { return Ok(()) };
+        let mut lease = old.clone();
+        for range in old.ranges_of(selects) {
+            lease.set(range, None, 0);
         }
+        if lease.ranges.is_empty() {
+            return self.end_lease(key, old, committed).await;
+        }
+        // If the request fails, the next renewal releases the ranges.
+        self.leases.lock().insert(key, lease.clone());
+        if lease.is_lost { Ok(()) } else { self.store_lease(key, lease).await }
     }
 
     pub(crate) async fn end_leases(&self) {
