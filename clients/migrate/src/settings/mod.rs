@@ -70,6 +70,12 @@ pub(crate) fn is_unset(document: &[u8]) -> bool {
     Element::parse_any(document).is_ok_and(|root| root.children.is_empty() || root.name == "ListBucketResult")
 }
 
+/// For a bucket without ownership controls, SeaweedFS returns a rule with an empty value.
+fn has_no_ownership(document: &[u8]) -> bool {
+    let is_empty = |rule: &Element| matches!(rule.text_of("ObjectOwnership"), Ok(Some("")));
+    Element::parse_any(document).is_ok_and(|root| root.children.iter().all(is_empty))
+}
+
 fn parse_versioning(document: &[u8]) -> Result<Versioning> {
     Ok(match Element::parse_any(document)?.text_of("Status")? {
         Some("Enabled") => Versioning::Enabled,
@@ -130,6 +136,7 @@ impl Bucket {
                 None => return Ok(None),
             },
             SettingKind::Lifecycle => lifecycle::translate(document, self)?,
+            SettingKind::Ownership if has_no_ownership(document) => return Ok(None),
             SettingKind::Encryption if self.normalize(kind, document).is_err() => {
                 self.differences.push("its default encryption becomes plain SSE-S3".to_owned());
                 write_setting(&Setting::Encryption(true), "").map_err(|failure| message_of(&failure))?

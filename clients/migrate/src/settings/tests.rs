@@ -9,6 +9,16 @@ fn translated(kind: SettingKind, document: &str, dialect: Dialect) -> Bucket {
 }
 
 #[test]
+fn an_empty_ownership_is_no_setting() {
+    for (value, copied, left_out) in [("", 0, 0), ("BucketOwnerEnforced", 1, 0), ("ObjectWriter", 0, 1)] {
+        let rule = format!("<Rule><ObjectOwnership>{value}</ObjectOwnership></Rule>");
+        let document = format!("<OwnershipControls>{rule}</OwnershipControls>");
+        let bucket = translated(SettingKind::Ownership, &document, Dialect::Aws);
+        assert_eq!((bucket.documents.len(), bucket.left_out.len()), (copied, left_out), "{value}");
+    }
+}
+
+#[test]
 fn a_policy_is_left_out_with_its_untranslatable_denial() {
     let allow = json!({"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::web/*"});
     for (dialect, element, value) in [
