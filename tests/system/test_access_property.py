@@ -303,7 +303,9 @@ class Workload:
     def join(self):
         user, group = self.pick(self.users), self.pick(GROUPS)
         manage(self.tenant, "POST", f"groups/idp-{group}/members", json={"member": f"user:{user.name}"})
-        user.added.setdefault(group, next(self.numbers))
+        now = next(self.numbers)
+        # A membership keeps its start, and one that came from a token has none.
+        user.added.setdefault(group, -1 if group in user.claimed else now)
         return user.account, group
 
     def leave(self):

@@ -108,7 +108,7 @@ class History:
 
     def link(self):
         source, name = self.pick(self.directories), unique("link")
-        self.links.append((source, name))
+        self.links.append(name)
         body = {"source": self.address(source), "target": f"tenant:{self.partner.name}/{name}"}
         return self.send(self.server.admin_token, "POST", "symlinks", json=body)
 
@@ -145,12 +145,20 @@ class History:
         headers = self.pick([user, {"x-amz-acl": "public-read"}, {"x-amz-acl": "authenticated-read"}])
         return self.owner.request("PUT", f"/{self.pick(self.directories[:-1])}f?acl", headers=headers)
 
+    def destination(self, link):
+        """A link follows its renamed directory, unless another has the old path."""
+        address = self.send(self.partner.token, "HEAD", f"files/{link}/").headers.get("x-haystore-link", "")
+        return address.removeprefix(f"tenant:{self.owner.name}").removeprefix("/")
+
     def real_readers(self, path):
         def fetch(url, **options):
             return self.http.get(url, timeout=60, **options).text == "data"
 
         s3_url = f"{self.server.s3_url}/{path}"
-        linked = [f"{name}/{path.removeprefix(to)}" for to, name in self.links if path.startswith(to)]
+        ends = {name: self.destination(name) for name in self.links}
+        linked = [
+            f"{name}/{path.removeprefix(to)}" for name, to in ends.items() if to and path.startswith(to)
+        ]
         found = {"anonymous": fetch(s3_url)}
         for key, principal in self.ids.items():
             addresses = [self.address(path), *(linked if key is self.partner else [])]

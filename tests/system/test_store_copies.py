@@ -251,7 +251,7 @@ def test_copy_of_three_machines_changes_no_bucket_although_one_original_is_down(
         return sorted(cold.glob("*/0*/*"))
 
     with temporary_cluster("original", form, in_namespaces=True) as original:
-        original.environment = variables
+        original.environment |= variables
         original.bootstrap()
         original.succeed(f"put {tmp_path}/file /file")
         volume = tier(original)["volumes"][0]
@@ -267,7 +267,7 @@ def test_copy_of_three_machines_changes_no_bucket_although_one_original_is_down(
         original.group.wait_for(lambda: original.succeed("offsite wait"))
 
         with temporary_cluster("copy", form, in_namespaces=True) as copy:
-            copy.environment, copy.admin_token = variables, original.admin_token
+            copy.environment, copy.admin_token = original.environment, original.admin_token
             for machine in copy.machines:
                 shutil.rmtree(machine.directory)
                 shutil.move(tmp_path / machine.directory.name, machine.directory)

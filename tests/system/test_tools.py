@@ -137,7 +137,7 @@ def test_hadoop_renames_a_directory_with_a_long_cjk_name(server, tenant, s3, buc
         "endpoint": server.s3_url,
         "endpoint.region": REGION,
         "path.style.access": "true",
-        "aws.credentials.provider": "com.amazonaws.auth.EnvironmentVariableCredentialsProvider",
+        "aws.credentials.provider": "software.amazon.awssdk.auth.credentials.EnvironmentVariableCredentialsProvider",
     }
     (tmp_path / "core-site.xml").write_text("<configuration/>")
     shell = [*JAVA, "org.apache.hadoop.fs.FsShell", *(f"-Dfs.s3a.{k}={v}" for k, v in settings.items())]

@@ -1,4 +1,4 @@
-<!-- The Java clients of test_tools.py. hadoop-aws brings version 1.12.367 of the AWS SDK. -->
+<!-- The Java clients of test_tools.py. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>haystore</groupId>
@@ -6,7 +6,7 @@
   <version>0</version>
   <packaging>pom</packaging>
   <properties>
-    <hadoop.version>3.3.6</hadoop.version>
+    <hadoop.version>3.5.0</hadoop.version>
   </properties>
   <dependencies>
     <dependency>
@@ -18,6 +18,11 @@
       <groupId>org.apache.hadoop</groupId>
       <artifactId>hadoop-common</artifactId>
       <version>${hadoop.version}</version>
+    </dependency>
+    <dependency>
+      <groupId>com.amazonaws</groupId>
+      <artifactId>aws-java-sdk-s3</artifactId>
+      <version>1.12.797</version>
     </dependency>
   </dependencies>
 </project>
