@@ -132,7 +132,9 @@ def test_importer_without_a_policy_replaces_no_copy_with_plaintext(new_server, m
 
 @pytest.mark.parametrize("fault", ["lost", "fewer replicas"])
 def test_sound_copy_returns_if_its_replacement_is_worse(new_server, fault):
-    with new_server("--hot-dir", "a", "--hot-dir", "b", "--replicas", "1", **EMBEDDED) as server:
+    disks = "--hot-dir", "a", "--hot-dir", "b", "--replicas", "1"
+    # With two disks, the server stores backups of the metadata, which would add copies of staged data.
+    with new_server(*disks, "--backup-every", "0", **EMBEDDED) as server:
         tenant, bucket = new_bucket(server)
         ways = [(put, STAGED), (presigned, SMALL)]
         contents = store_originals(tenant, bucket, [size for _, size in ways])
