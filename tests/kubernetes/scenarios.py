@@ -50,7 +50,8 @@ def count_secrets_in_traffic(context: Context) -> tuple[int, int]:
             assert client.write(file, context.ledger) == client.read(file, context.ledger) == ""
         # tcpdump receives packets in batches, at least once a second.
         time.sleep(2)
-    assert len(packets) > 3 * sum(SIZE_WEIGHTS), f"the capture has only {len(packets)} bytes"
+    # A machine may keep one replica and serve the read itself, but the other replica crosses the network.
+    assert len(packets) > sum(SIZE_WEIGHTS), f"the capture has only {len(packets)} bytes"
     token = endpoint.token.encode()
     # Gateways pass on the token's hash.
     contents, tokens = packets.count(MARKER), packets.count(token) + packets.count(hashlib.sha256(token).digest())
@@ -227,6 +228,7 @@ def restore(context: Context) -> None:
         release.kubectl("scale", "statefulset/filer", "--replicas=3")
         for address in ("filer-1.filer:7003", "filer-2.filer:7003"):
             wait_for(f"{address} to catch up", lambda address=address: release.hay("cluster", "add-filer", address))
+        release.wait_for_rollout()
         release.upgrade("filer.restore.enabled=false")
         release.wait_until_healthy()
     report(str(load))

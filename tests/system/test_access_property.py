@@ -107,7 +107,9 @@ class Credential:
             if effects != {"Allow"}:
                 return False
         time = saved.saved_at if saved else math.inf
-        groups = self.groups | {name for name, added_at in self.user.added.items() if added_at < time}
+        # A key has the user's stored memberships, and a later token does not change their starts.
+        claimed = self.groups - self.user.added.keys() if self.kind.startswith("key") else self.groups
+        groups = claimed | {name for name, added_at in self.user.added.items() if added_at < time}
         subjects = [f"user:{self.user.name}", *(f"group:idp-{name}" for name in groups)]
         above = {at for start in directories for at in start.lineage()}
         if saved:
