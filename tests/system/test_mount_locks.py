@@ -6,6 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+import migration
 from mounts import Proxy, gives
 from test_lifecycle import wait_for
 from test_mount_pending import conflicts
@@ -142,6 +143,35 @@ def test_closing_a_reader_releases_the_locks_that_were_taken_through_it(mounts):
         fcntl.lockf(second, SHARED, 1, 1)
         first.close()
         fcntl.lockf(other, fcntl.LOCK_EX, 1, 0)
+
+
+def test_closing_a_reader_does_not_split_a_lock_into_too_many_ranges(mounts):
+    with open(mounts[0] / "f") as first:
+        fcntl.lockf(first, SHARED, 200, 0)
+        with open(mounts[0] / "f") as second:
+            for start in range(1, 129, 2):
+                fcntl.lockf(second, SHARED, 1, start)
+        fcntl.lockf(first, SHARED, 1, 300)
+        with open(mounts[1] / "f", "r+") as other, gives("EAGAIN"):
+            fcntl.lockf(other, EXCLUSIVE, 1, 300)
+
+
+def test_a_lock_that_fails_after_it_was_granted_is_released(server, tenant, mount, new_mount):
+    def refuse_reads(exchange):
+        if exchange.method == "GET":
+            exchange.status = 403
+
+    tenant.file("PUT", "f", data="old")
+    with migration.Proxy(server.native_url, server.ca_file) as proxy:
+        failing = new_mount(tenant, proxy=proxy)
+        with open(failing / "f") as first, open(mount / "f") as second:
+            proxy.hook = refuse_reads
+            with gives("EACCES"):
+                fcntl.flock(first, EXCLUSIVE)
+            proxy.hook = None
+            fcntl.flock(second, EXCLUSIVE)
+            with gives("EAGAIN"):
+                fcntl.flock(first, EXCLUSIVE)
 
 
 def test_filelock_fills_each_item_of_a_cache_once(mounts):

@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use fuser::Errno;
 use hay_common::ids::EntryId;
+use hay_common::limits::LOCK_RANGES_MAX;
 use hay_http_client::api::{LockRange, LockRequest};
 
 use crate::FileSystem;
@@ -58,8 +59,9 @@ impl FileSystem {
         if change.is_exclusive.is_some()
             && let Err(errno) = self.show_current(number).await
         {
-            if old.ranges.is_empty() {
-                self.leases.lock().remove(&change.key);
+            if !old.ranges.overlaps(&change.range) {
+                let undo = LockChange { is_exclusive: None, ..change.clone() };
+                let _ = Box::pin(self.change_lock(&undo)).await;
             }
             return Err(errno);
         }
@@ -103,12 +105,18 @@ impl FileSystem {
         let _locking = self.with_inode(number, |inode| inode.locking.clone())?.lock_owned().await;
         // Another descriptor may have taken over some ranges meanwhile.
         let Some(old) = self.leases.lock().get(&key).cloned() else { return Ok(()) };
+        let closed = old.ranges_of(selects);
         let mut lease = old.clone();
-        for range in old.ranges_of(selects) {
-            lease.set(range, None, 0);
+        for range in &closed {
+            lease.set(range.clone(), None, 0);
         }
-        if lease.ranges.is_empty() {
+        let Some((_, &remaining)) = lease.descriptors.first_range_value() else {
             return self.end_lease(key, old, committed).await;
+        };
+        // Ranges that cannot be released now end with a descriptor that is still open.
+        if committed.is_err() || lease.ranges.len() > LOCK_RANGES_MAX {
+            lease = old;
+            lease.descriptors.extend(closed.into_iter().map(|range| (range, remaining)));
         }
         // If the request fails, the next renewal releases the ranges.
         self.leases.lock().insert(key, lease.clone());
