@@ -3,6 +3,7 @@
 import fcntl
 import sys
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 
 import pytest
 
@@ -156,22 +157,69 @@ def test_closing_a_reader_does_not_split_a_lock_into_too_many_ranges(mounts):
             fcntl.lockf(other, EXCLUSIVE, 1, 300)
 
 
-def test_a_lock_that_fails_after_it_was_granted_is_released(server, tenant, mount, new_mount):
+@pytest.fixture
+def proxy(server):
+    with migration.Proxy(server.native_url, server.ca_file) as proxy:
+        yield proxy
+
+
+@pytest.fixture
+def failing(proxy, tenant, new_mount):
+    tenant.file("PUT", "f", data="old")
+    return new_mount(tenant, "/", "--io-timeout", "5s", proxy=proxy)
+
+
+@contextmanager
+def failing_after_the_grant(proxy, status, error):
+    """The server grants a lock, but the mount cannot read the file's current version."""
+
     def refuse_reads(exchange):
         if exchange.method == "GET":
-            exchange.status = 403
+            exchange.status = status
 
-    tenant.file("PUT", "f", data="old")
-    with migration.Proxy(server.native_url, server.ca_file) as proxy:
-        failing = new_mount(tenant, proxy=proxy)
-        with open(failing / "f") as first, open(mount / "f") as second:
-            proxy.hook = refuse_reads
-            with gives("EACCES"):
-                fcntl.flock(first, EXCLUSIVE)
-            proxy.hook = None
-            fcntl.flock(second, EXCLUSIVE)
-            with gives("EAGAIN"):
-                fcntl.flock(first, EXCLUSIVE)
+    proxy.hook = refuse_reads
+    with gives(error):
+        yield
+    proxy.hook = None
+
+
+def can_lock(file, kind, start):
+    try:
+        fcntl.lockf(file, kind, 1, start)
+    except BlockingIOError:
+        return False
+    return True
+
+
+def test_a_lock_that_fails_after_it_was_granted_is_released(proxy, failing, mount):
+    with open(failing / "f") as first, open(mount / "f") as second:
+        with failing_after_the_grant(proxy, 403, "EACCES"):
+            fcntl.flock(first, EXCLUSIVE)
+        fcntl.flock(second, EXCLUSIVE)
+        with gives("EAGAIN"):
+            fcntl.flock(first, EXCLUSIVE)
+
+
+def test_a_failed_lock_does_not_commit(tenant, proxy, failing):
+    with open(failing / "f", "r+b", buffering=0) as file:
+        file.write(b"new")
+        with failing_after_the_grant(proxy, 403, "EACCES"):
+            fcntl.flock(file, EXCLUSIVE)
+        assert read(tenant, "f") == b"old"
+    assert read(tenant, "f") == b"new"
+
+
+@pytest.mark.parametrize(("status", "error"), [(403, "EACCES"), (503, "EIO")])
+def test_a_failed_lock_leaves_the_earlier_locks_as_they_were(proxy, failing, mount, status, error):
+    with open(failing / "f", "r+") as first, open(mount / "f", "r+") as second:
+        fcntl.lockf(first, SHARED, 1, 0)
+        fcntl.lockf(first, EXCLUSIVE, 1, 1)
+        with failing_after_the_grant(proxy, status, error):
+            fcntl.lockf(first, EXCLUSIVE)
+        wait_for(lambda: can_lock(second, EXCLUSIVE, 2), True)
+        assert not can_lock(second, SHARED, 1)
+        assert not can_lock(second, EXCLUSIVE, 0)
+        assert can_lock(second, SHARED, 0)
 
 
 def test_filelock_fills_each_item_of_a_cache_once(mounts):

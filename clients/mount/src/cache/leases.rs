@@ -37,6 +37,24 @@ impl Lease {
         }
     }
 
+    /// Gives up what a lock on `range` added to `before`. Bytes that it made shared stay so, because another reader may
+    /// have locked them since.
+    pub fn undo(&mut self, range: &Range<u64>, before: &Lease) {
+        for added in before.ranges.gaps(range) {
+            self.set(added, None, 0);
+        }
+        for (shared, _) in before.ranges.overlapping(range).filter(|(_, is_exclusive)| !**is_exclusive) {
+            let shared = intersection(shared, range);
+            // Another thread may have unlocked some of the bytes.
+            let held: Vec<_> = self
+                .ranges
+                .overlapping(&shared)
+                .map(|(held, _)| (intersection(held, &shared), false))
+                .collect();
+            self.ranges.extend(held);
+        }
+    }
+
     /// The ranges that were locked through the descriptors that `selects` accepts.
     pub fn ranges_of(&self, selects: impl Fn(u64) -> bool) -> Vec<Range<u64>> {
         let selected = self.descriptors.iter().filter(|(_, descriptor)| selects(**descriptor));
@@ -63,4 +81,8 @@ impl Lease {
             })
             .collect()
     }
+}
+
+fn intersection(first: &Range<u64>, second: &Range<u64>) -> Range<u64> {
+    first.start.max(second.start)..first.end.min(second.end)
 }

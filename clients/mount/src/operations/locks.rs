@@ -59,13 +59,26 @@ impl FileSystem {
         if change.is_exclusive.is_some()
             && let Err(errno) = self.show_current(number).await
         {
-            if !old.ranges.overlaps(&change.range) {
-                let undo = LockChange { is_exclusive: None, ..change.clone() };
-                let _ = Box::pin(self.change_lock(&undo)).await;
-            }
+            let _ = Box::pin(self.undo_lock(change, &old)).await;
             return Err(errno);
         }
         Ok(())
+    }
+
+    /// A lock whose call failed has protected no write, so nothing is committed.
+    async fn undo_lock(&self, change: &LockChange, before: &Lease) -> Result<()> {
+        let (number, _) = change.key;
+        let _locking = self.with_inode(number, |inode| inode.locking.clone())?.lock_owned().await;
+        let Some(granted) = self.leases.lock().get(&change.key).cloned() else { return Ok(()) };
+        let mut lease = granted.clone();
+        lease.undo(&change.range, before);
+        if lease.ranges.is_empty() {
+            return self.end_lease(change.key, granted, Ok(())).await;
+        }
+        if lease.ranges.len() > LOCK_RANGES_MAX {
+            return Err(Errno::ENOLCK);
+        }
+        self.shrink_lease(change.key, lease).await
     }
 
     /// Returns a lock that would prevent the change.
@@ -118,7 +131,11 @@ impl FileSystem {
             lease = old;
             lease.descriptors.extend(closed.into_iter().map(|range| (range, remaining)));
         }
-        // If the request fails, the next renewal releases the ranges.
+        self.shrink_lease(key, lease).await
+    }
+
+    /// If the request fails, the next renewal releases the ranges.
+    async fn shrink_lease(&self, key: LockKey, lease: Lease) -> Result<()> {
         self.leases.lock().insert(key, lease.clone());
         if lease.is_lost { Ok(()) } else { self.store_lease(key, lease).await }
     }
