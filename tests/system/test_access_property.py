@@ -229,7 +229,8 @@ class Workload:
         body = {"from": saved.prefix + saved.path, "to": path_in(parent, name)}
         above = parent.lineage() if parent else []
         statuses = {200}
-        if body["to"] == saved.path:
+        # The server treats the path to which a snapshot's directory was last renamed like its original path.
+        if body["to"] == saved.path or (saved.snapshot and body["to"] == saved.root.path):
             strangers = [at for at in above if at not in saved.root.lineage()]
             if any(at.grants and at.renamed_at > saved.saved_at for at in strangers):
                 statuses = {412}
