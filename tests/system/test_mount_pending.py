@@ -1,8 +1,10 @@
 """Commits that fail, stay on local disk, and are finished later."""
 
+import fcntl
 import hashlib
 import os
 import subprocess
+from contextlib import suppress
 from pathlib import Path
 from string import Template
 
@@ -87,6 +89,24 @@ def test_only_the_same_principal_finishes_a_commit_after_a_restart(tenant, defer
     new_mount(writer, "/d", cache=mount.cache)
     wait_for(mount.pending, [])
     assert (read(tenant, "d/f"), conflicts(tenant)) == (b"new", [])
+
+
+def test_a_commit_that_a_failed_lock_began_needs_no_lease_after_a_crash(tenant, new_mount):
+    writer = user_with(tenant, "editor")
+    mount = new_mount(writer, "/d")
+    with open(mount / "f", "ab", 0) as file:
+        file.write(b"+")
+        revoke(tenant, writer)
+        grant(tenant, "/d", "viewer", f"user:{writer.user}")
+        tenant.file("PUT", "d/f", data="other")
+        with gives("EACCES"):
+            fcntl.flock(file, fcntl.LOCK_SH)
+        mount.kill()
+        with suppress(OSError):
+            file.close()
+    grant(tenant, "/d", "editor", f"user:{writer.user}")
+    assert retry(writer, mount) == 0
+    assert (read(tenant, "d/f"), conflicts(tenant)) == (b"other+", [])
 
 
 def test_a_refused_commit_stays_local_until_it_is_retried(tenant, defer, proxy):

@@ -61,6 +61,12 @@ impl FileSystem {
         self.save(&mut file.journal, &spill, &record)
     }
 
+    pub(crate) async fn update_record(&self, number: u64) -> Result<()> {
+        let _paths = self.paths.read().await;
+        let mut file = self.file(number)?.write_owned().await;
+        if file.journal.is_some() { self.record(number, &mut file) } else { Ok(()) }
+    }
+
     /// Sends a commit, and records it if it is slow: the mount may be killed while a `close` waits.
     pub(crate) async fn publish_recorded(
         &self,

@@ -60,6 +60,8 @@ impl FileSystem {
             && let Err(errno) = self.show_current(number).await
         {
             let _ = Box::pin(self.undo_lock(change, &old)).await;
+            // The record of a failed commit must not present the undone lease after a crash.
+            let _ = Box::pin(self.update_record(number)).await;
             return Err(errno);
         }
         Ok(())
