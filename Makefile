@@ -17,7 +17,7 @@ TARGET_DIR = $(or $(CARGO_TARGET_DIR),target)
 INTEROP = HAY_COCKROACH='$(CURDIR)/.cache/cockroach/bin/cockroach' HAY_MINIO='$(CURDIR)/.cache/minio/bin/minio' HAY_VAULT='$(CURDIR)/.cache/vault/bin/vault'
 
 .NOTPARALLEL:
-.PHONY: help run cluster build build-quick build-static install package package-arm64 image image-minio publish book check check-client test test-all test-rest test-interop test-faults test-kubernetes test-upgrade release-check soak soak-e2e soak-crates soak-volumes soak-clients fuzz bench setup setup-tests setup-interop setup-bench lint lint-scripts lint-console fmt deny
+.PHONY: help run cluster build build-quick build-static install package package-arm64 image image-minio publish book check check-client test test-all test-rest test-interop test-faults test-kubernetes test-upgrade release-check fuzz bench setup setup-tests setup-interop setup-bench lint lint-scripts lint-console fmt deny
 
 help: ## List the targets
 	@sed -n 's/^\([a-z0-9-]*\):.*## /  make \1\t/p' Makefile | expand -t 22
@@ -111,15 +111,6 @@ test-upgrade: setup-tests setup-interop $(if $(HAY_BINARY),,build-static) ## Upg
 release-check: $(if $(filter 0,$(MINUTES)),,setup-tests setup-interop) ## Build the packages and continue their checks [MINUTES=60 T='UNIT…' PGO=0]
 	@$(INTEROP) exec python3 -B -m scripts.release_check $(if $(MINUTES),--minutes '$(MINUTES)') --only '$(T)' \
 		$(if $(HAY_BINARY),--binary '$(HAY_BINARY)')
-
-# Earlier names for parts of the release check.
-soak: T = e2e-* crates-* optimised-* *-seed* s3-* python
-soak-e2e: T = e2e-*
-soak-crates: T = crates-* optimised-large-cluster cluster-seed*
-soak-volumes: T = crates-stores crates-other optimised-crashes optimised-volumes volume-seed*
-soak-clients: T = s3-* python
-soak soak-e2e soak-crates soak-volumes soak-clients:
-	@$(MAKE) --no-print-directory release-check T='$(T)'
 
 fuzz: ## Fuzz each parser for ten minutes, two at a time [T=TARGET FUZZ_SECONDS=600 FUZZ_JOBS=2]
 	@sh scripts/setup-interop.sh fuzz
