@@ -102,7 +102,7 @@ impl From<DurabilityFlag> for Durability {
 /// `--needle-index`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum IndexFlag {
-    /// In memory, at up to 10 bytes per chunk.
+    /// In memory, at about 10 bytes per chunk.
     Memory,
     /// On disk in LevelDB, at one extra read per lookup
     Leveldb,
