@@ -6,7 +6,7 @@
 #   setup.sh             also RocksDB's static library
 #   setup.sh lints       `packages`, clippy and rustfmt
 #   setup.sh tests       `lints`, the other linters, and the programs that `make test-all` starts
-#   setup.sh soak        `packages`, and Java and Maven for the S3 clients that only `make release-check` runs
+#   setup.sh soak        `faults`, and Java and Maven for the S3 clients that only `make release-check` runs
 #   setup.sh faults      `packages`, and the network tools of `make test-faults`
 #   setup.sh arm64       `packages`, the cross-compiler and the emulator
 #   setup.sh bench       only the programs that `make bench` runs
@@ -164,7 +164,7 @@ if [ "$mode" = soak ]; then
     # pjdfstest links with it.
     need libacl1-dev libacl-devel compiles '#include <sys/acl.h>'
 fi
-if [ "$mode" = faults ]; then
+if [ "$mode" = faults ] || [ "$mode" = soak ]; then
     need iproute2 iproute command -v ip
     need nftables nftables command -v nft
     need util-linux util-linux command -v setpriv
