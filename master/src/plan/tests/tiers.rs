@@ -162,6 +162,24 @@ fn writes_go_to_the_hot_tier_and_spill_to_the_warm_one() {
 }
 
 #[test]
+fn writers_wait_for_the_warm_volumes_that_erasure_coding_defers() {
+    let mut world = World::new(0, 1);
+    world.policy.tiering =
+        Some(TieringPolicy { erasure: "2+1".parse().unwrap(), ..TieringPolicy::default() });
+    for (n, label) in [(HOT, "hot"), (WARM, "warm")] {
+        let tiering = ServerTiering { process: 1, configured: true, ..ServerTiering::default() };
+        world.directories.insert(n, (label, tiering));
+        world.connect(n, BTreeMap::new());
+    }
+    world.settle();
+    let lease = select_with_fallback(&world.view(), &[], 0);
+    assert!(lease.fallback.is_empty() && lease.demoting);
+
+    world.set_usage(WARM, 101);
+    assert!(!select_with_fallback(&world.view(), &[], 0).demoting);
+}
+
+#[test]
 fn problem_of_a_former_member_is_not_reported() {
     let mut world = World::tiered(1, 1);
     let volume = world.write();

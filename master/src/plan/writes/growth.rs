@@ -48,12 +48,22 @@ pub(crate) fn growth(view: &View<'_>) -> Vec<NewVolume> {
         view.live.count_independent(hot.iter().copied().filter(is_usable))
             >= usize::from(view.state.configuration.replicas)
     };
-    if view.policy.tiering.is_some_and(|policy| policy.erasure != Erasure::Off)
-        && tiers.get(&TierLabel::Hot).is_some_and(is_enough)
-    {
+    if has_erasure_coding(view) && tiers.get(&TierLabel::Hot).is_some_and(is_enough) {
         tiers.remove(&TierLabel::Warm);
     }
     tiers.iter().flat_map(|(tier, servers)| grow_tier(view, tier, servers)).collect()
+}
+
+/// Whether the warm tier has space for volumes that `growth` creates only once the hot tier is under pressure.
+pub(crate) fn has_deferred_space(view: &View<'_>) -> bool {
+    let is_enough = |warm: &Vec<NodeId>| {
+        view.live.count_independent(warm.iter().copied()) >= usize::from(view.state.configuration.replicas)
+    };
+    has_erasure_coding(view) && candidates_by_tier(view).get(&TierLabel::Warm).is_some_and(is_enough)
+}
+
+fn has_erasure_coding(view: &View<'_>) -> bool {
+    view.policy.tiering.is_some_and(|policy| policy.erasure != Erasure::Off)
 }
 
 /// The servers that may get new volumes, by tier.

@@ -9,6 +9,7 @@ use hay_common::model::{LeasedVolume, SizeClass};
 use hay_common::space::describe_full;
 use hay_common::tiers::Tier as StorageTier;
 
+use super::growth::has_deferred_space;
 use super::reduced::reduced_placement;
 use crate::limits::{LOCAL_WRITES_SKEW_BYTES, LOCAL_WRITES_SKEW_SHARE};
 use crate::live::LiveNode;
@@ -81,7 +82,7 @@ pub struct Selection {
     pub volumes: Vec<LeasedVolume>,
     /// For each size class, a volume of the next tier to use when `volumes` are full.
     pub fallback: Vec<LeasedVolume>,
-    /// Demotion will free space if all these volumes are full.
+    /// If all these volumes are full, demotion or new warm volumes will provide space.
     pub demoting: bool,
     /// The servers that take writes are evenly used, so a writer may prefer those of its own machine.
     pub is_even: bool,
@@ -89,7 +90,8 @@ pub struct Selection {
 
 /// Like [`select`]. If tiering is automatic, `volumes` are in the fastest tier that has space.
 pub fn select_with_fallback(view: &View<'_>, avoid: &[VolumeId], rotation: usize) -> Selection {
-    let mut chosen = Selection { demoting: is_demoting(view), ..Selection::default() };
+    let mut chosen =
+        Selection { demoting: is_demoting(view) || has_deferred_space(view), ..Selection::default() };
     let is_tiered = view.tiering().is_some();
     let domains = domains_by_tier(view);
     let mut servers = BTreeSet::new();
