@@ -275,7 +275,8 @@ def test_copy_of_three_machines_changes_no_bucket_although_one_original_is_down(
             for machine in copy.machines:
                 copy.wait_until_ready(machine)
             eventually(lambda: "is an old copy of the store" in str(copy.full_status()))
-            copy.succeed(f"volume move {volume} --to hot")
+            # The move is refused until the volume's servers have reported.
+            copy.group.wait_for(lambda: copy.succeed(f"volume move {volume} --to hot"))
             eventually(lambda: "leaves the objects to the original" in copy.succeed("job list --json"))
             assert not any("bucket claimed" in machine.log() for machine in copy.machines)
         assert objects() == frozen
