@@ -18,7 +18,7 @@ pub struct WriteLease {
     pub ttl: Duration,
     /// Volumes of the next tier, which the token covers too.
     pub fallback: Vec<LeasedVolume>,
-    /// Whether moves to a slower tier will free space if all these volumes are full.
+    /// If all these volumes are full, demotion or new warm volumes will provide space.
     pub demoting: bool,
     /// Whether the holder may prefer the volumes of its own machine.
     pub is_even: bool,

@@ -156,7 +156,8 @@ enum ContentKind {
 async fn compare_latencies(server: &Server, samples: u64, seed: u64) -> [f64; 2] {
     let (victim, prober) = (tenant(server, "timed-other"), tenant(server, "timed-own"));
     let content = |kind: ContentKind, n: u64| {
-        let len = if kind == ContentKind::Staged { 8_192 } else { 16_384 };
+        // The default of `--stage-max`, and one byte more.
+        let len = if kind == ContentKind::Staged { 8_192 } else { 8_193 };
         Pattern::new(seed + 3 * n + kind as u64, len).bytes()
     };
     for n in 0..samples {

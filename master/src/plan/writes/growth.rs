@@ -57,7 +57,8 @@ pub(crate) fn growth(view: &View<'_>) -> Vec<NewVolume> {
 /// Whether the warm tier has space for volumes that `growth` creates only once the hot tier is under pressure.
 pub(crate) fn has_deferred_space(view: &View<'_>) -> bool {
     let is_enough = |warm: &Vec<NodeId>| {
-        view.live.count_independent(warm.iter().copied()) >= usize::from(view.state.configuration.replicas)
+        let healthy = warm.iter().copied().filter(|node| excluded(view, *node).is_none());
+        view.live.count_independent(healthy) >= usize::from(view.state.configuration.replicas)
     };
     has_erasure_coding(view) && candidates_by_tier(view).get(&TierLabel::Warm).is_some_and(is_enough)
 }
