@@ -25,7 +25,7 @@ pub struct WriteLease {
     pub volumes: Vec<LeasedVolume>,
     /// Volumes of the next tier, for when those in `volumes` are full or failing.
     pub fallback: Vec<LeasedVolume>,
-    /// Moving volumes to a colder tier will free space, so a write to full disks should wait.
+    /// A colder tier will provide space, so a write to full disks should wait.
     pub demoting: bool,
     /// The servers are evenly used, so a writer may prefer the volumes of its own machine.
     pub is_even: bool,
